@@ -113,7 +113,7 @@ class Permission(IntEnum):
 
 
 def is_address(host: str) -> bool:
-    """Whether this is one IP address, and no name or network."""
+    """Returns whether this is one IP address, and no name or network."""
     try:
         ip_address(host)
     except ValueError:
@@ -122,12 +122,15 @@ def is_address(host: str) -> bool:
 
 
 def means_network(host: str) -> bool:
-    """True if the host has the form of a network, valid or not. Java writes a slash in front of single addresses."""
+    """Returns True if the host has the form of a network, valid or not.
+
+    Java writes a slash in front of single addresses.
+    """
     return "/" in host[1:]
 
 
 def network_of(host: str) -> IPv4Network | IPv6Network | None:
-    """The network that a host in CIDR form stands for (KIP-1276); None if it is something else, or not valid."""
+    """Returns the network that a host in CIDR form stands for (KIP-1276); None if it is anything else or invalid."""
     if not host.partition("/")[2].isdecimal():
         return None
     try:
@@ -160,7 +163,9 @@ class AccessControlEntry:
         )
 
     def mistake(self) -> str | None:
-        """Why this entry never applies to what its author means, if so. A denial like that would protect nothing.
+        """Returns why this entry never applies to what its author means, if so.
+
+        A denial like that would protect nothing.
 
         Brokers take such entries all the same, as Apache Kafka does.
         """
@@ -183,7 +188,10 @@ class AccessControlEntry:
 
     @classmethod
     def from_message(cls, message: security_pb2.AccessControlEntry) -> AccessControlEntry:
-        """:raises ValueError: a number that this version does not know"""
+        """Converts a message to an entry.
+
+        :raises ValueError: a number that this version does not know
+        """
         return cls(
             ResourceType(message.resource_type),
             PatternType(message.pattern_type),
@@ -225,7 +233,7 @@ class AccessControlFilter:
         return cls(*resource, entry.principal, entry.host, entry.operation, entry.permission)
 
     def matches(self, entry: AccessControlEntry) -> bool:
-        """True if the entry matches this filter."""
+        """Returns True if the entry matches this filter."""
         return (
             self.resource_type in (ResourceType.ANY, entry.resource_type)
             and self._matches_name(entry)
@@ -248,7 +256,10 @@ class AccessControlFilter:
 
     @classmethod
     def from_message(cls, message: security_pb2.AccessControlFilter) -> AccessControlFilter:
-        """:raises ValueError: a number that this version does not know"""
+        """Converts a message to a filter.
+
+        :raises ValueError: a number that this version does not know
+        """
         return cls(
             ResourceType(message.resource_type),
             PatternType(message.pattern_type),

@@ -20,12 +20,15 @@ class BucketUrl(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """:raises ValueError: the message does not repeat the text, which may hold a key."""
+        """Parses the URL of a bucket.
+
+        :raises ValueError: the message does not repeat the text, which may hold a key.
+        """
         if folder := re.fullmatch(r"file://(/[^?#]*[^/?#])/*", text):
             return cls("file", "", unquote(folder[1]))
         if re.search("[@?]", text):
             raise ValueError("the bucket's URL must have no credentials and no query; keys come from the environment")
-        found = re.fullmatch(r"(s3|gs|az)://([a-z0-9][a-z0-9._-]*)((?:/(?!\.+(?:/|$))[\w.=-]+)*)/?", text, re.ASCII)
-        if found is None:
+        match = re.fullmatch(r"(s3|gs|az)://([a-z0-9][a-z0-9._-]*)((?:/(?!\.+(?:/|$))[\w.=-]+)*)/?", text, re.ASCII)
+        if match is None:
             raise ValueError(f"the bucket's URL must be {_FORMS}; a prefix may have letters, digits and . _ = - /")
-        return cls(found[1], found[2], found[3].lstrip("/"))
+        return cls(match[1], match[2], match[3].lstrip("/"))

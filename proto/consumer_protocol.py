@@ -54,7 +54,7 @@ class ConsumerProtocolSubscription:
     version: int = LATEST_VERSION
 
     def encode(self) -> bytes:
-        """The bytes on the wire; topics and owned partitions in order, as Kafka's client writes them.
+        """Returns the bytes on the wire; topics and owned partitions in order, as Kafka's client writes them.
 
         :raises ConsumerProtocolError: a value does not fit.
         """
@@ -103,7 +103,7 @@ class ConsumerProtocolAssignment:
     version: int = LATEST_VERSION
 
     def encode(self) -> bytes:
-        """The bytes on the wire.
+        """Returns the bytes on the wire.
 
         :raises ConsumerProtocolError: a value does not fit.
         """
@@ -126,7 +126,7 @@ class ConsumerProtocolAssignment:
 
 
 def group_by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
-    """Partition numbers by topic, both in their original order."""
+    """Returns partition numbers by topic, both in their original order."""
     grouped: dict[str, list[int]] = {}
     for topic, partition in partitions:
         grouped.setdefault(topic, []).append(partition)
@@ -134,7 +134,9 @@ def group_by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]
 
 
 def encode_topic_partitions(partitions: Iterable[TopicPartition]) -> bytes:
-    """Only the array of topics with their partitions, without a version, as assignors put it into their user data."""
+    """Returns only the array of topics with their partitions, without a version, as assignors put it into their user
+    data.
+    """
     with _translated():
         writer = WireWriter()
         _write_partitions(writer, partitions)
@@ -142,7 +144,7 @@ def encode_topic_partitions(partitions: Iterable[TopicPartition]) -> bytes:
 
 
 def decode_topic_partitions(data: bytes) -> tuple[tuple[TopicPartition, ...], bytes]:
-    """The array at the start of the bytes, and what follows it.
+    """Returns the array at the start of the bytes, and what follows it.
 
     :raises ConsumerProtocolError: there is none.
     """
@@ -153,7 +155,7 @@ def decode_topic_partitions(data: bytes) -> tuple[tuple[TopicPartition, ...], by
 
 @contextmanager
 def _translated(what: str = "") -> Iterator[None]:
-    """Whatever is wrong becomes ConsumerProtocolError, which users of the SDK know."""
+    """Turns every decoding error into ConsumerProtocolError, which users of the SDK know."""
     try:
         yield
     except (WireError, struct.error) as error:
@@ -179,7 +181,10 @@ def _checked(message: bytes) -> bytes:
 
 
 def _reader(data: bytes) -> WireReader:
-    """The size of the message bounds its elements: an assignment may well name a million partitions."""
+    """Returns a reader for a message.
+
+    The size of the message bounds its elements: an assignment may well name a million partitions.
+    """
     return WireReader(_checked(data), elements_max=len(data))
 
 
@@ -215,12 +220,13 @@ def _write_partitions(writer: WireWriter, partitions: Iterable[TopicPartition]) 
 
 
 def _read_partitions(reader: WireReader) -> tuple[TopicPartition, ...]:
-    found: list[TopicPartition] = []
+    partitions: list[TopicPartition] = []
     for _ in range(reader.count()):
-        topic, numbers = _topic(reader), reader.int32_array()
+        topic = _topic(reader)
+        numbers = reader.int32_array()
         _check_partitions(topic, numbers)
-        found += [TopicPartition(topic, number) for number in numbers]
-    return tuple(found)
+        partitions += [TopicPartition(topic, number) for number in numbers]
+    return tuple(partitions)
 
 
 def _check_partitions(topic: str, numbers: Sequence[int]) -> None:

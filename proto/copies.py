@@ -19,13 +19,14 @@ whether it is still empty. Deleting it and creating it again could lose a record
 
 
 def read_only_message(topic: str) -> str:
-    """The error message for any other write."""
+    """Returns the error message for any other write."""
     return f"The topic {topic!r} is a read-only copy. Run `klamm migrate promote {topic}`, or finish `klamm restore`"
 
 
 def copy_setting_error(before: Mapping[str, str], after: Mapping[str, str], *, is_internal: bool) -> str | None:
     """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
-    old, new = before.get(COPY_OF, ""), after.get(COPY_OF, "")
+    old = before.get(COPY_OF, "")
+    new = after.get(COPY_OF, "")
     if new in ("", old) or (not old and new.startswith(RESTORE_PREFIX) and not is_internal):
         return None
     return f"{COPY_OF} can only be set when a topic is created. Later, it can only be removed"

@@ -39,7 +39,7 @@ _HEADERS_MAX: Final = 20_000
 
 
 def setup_advice(topic: str) -> str:
-    """The sentence for a user whose topic lacks a working inbox or ladder."""
+    """Returns the sentence for a user whose topic lacks a working inbox or ladder."""
     return f"Run `klamm queues setup QUEUE --topic {topic}`, or call Admin.ensure_delays({topic!r})"
 
 
@@ -67,14 +67,16 @@ def find_deliver_after(records: bytes, start: int) -> tuple[int, int, bytes]:
     for _ in range(2):  # the key and the value
         length, position = read_varint(records, position)
         position += max(length, 0)
-    digits_at, digits = 0, b""
+    digits_at = 0
+    digits = b""
     try:
         count, position = read_varint(records, position)
         for _ in range(count if count <= _HEADERS_MAX else 0):
             length, name_at = read_varint(records, position)
             size, position = read_varint(records, name_at + length)
             if length == len(_NAME) and records.startswith(_NAME, name_at):
-                digits_at, digits = position, records[position : position + size] if 0 < size <= _DIGITS_MAX else b""
+                digits_at = position
+                digits = records[position : position + size] if 0 < size <= _DIGITS_MAX else b""
             position += max(size, 0)
     except IndexError:  # with record.validation.enable=false, a topic may have got broken headers before it was bound
         digits = b""

@@ -162,7 +162,7 @@ class ErrorCode(IntEnum):
 
     @classmethod
     def of(cls, number: int) -> ErrorCode:
-        """The code with this number; UNKNOWN_SERVER_ERROR for a number that this version does not know."""
+        """Returns the code with this number; UNKNOWN_SERVER_ERROR for a number that this version does not know."""
         return _BY_NUMBER.get(number, cls.UNKNOWN_SERVER_ERROR)
 
 
@@ -178,8 +178,10 @@ class KafkaError(Exception):
     message: ClassVar[str] = ""
 
     def __init_subclass__(cls, *, code: ErrorCode | None = None, status: str | None = None) -> None:
-        """With `code`, the class is the exception for this code. Its docstring is the message, which controllers store
-        in what they decide: leave it as it is for the codes that they return.
+        """Registers the class as the exception for `code`, if that is given.
+
+        Its docstring is the message, which controllers store in what they decide: leave it as it is for the codes that
+        they return.
         """
         if code is None:
             return
@@ -824,6 +826,6 @@ class ControllerIdNotRegisteredError(KafkaError, code=ErrorCode.CONTROLLER_ID_NO
 
 
 def error_for(code: ErrorCode | int, message: str = "") -> KafkaError:
-    """The exception for a code that came in a response; `message` says more than the table does."""
+    """Returns the exception for a code that came in a response; `message` says more than the table does."""
     kind = ERROR_TABLE[ErrorCode.of(code)]
     return kind(message) if message else kind()

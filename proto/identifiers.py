@@ -85,16 +85,19 @@ class TopicIdPartition(NamedTuple):
 
 
 def worker_ids(node_id: int, count: int) -> tuple[BrokerId, ...]:
-    """The ids of the processes that a broker with `num.workers=count` starts. Its own is not among them."""
+    """Returns the ids of the processes that a broker with `num.workers=count` starts. Its own is not among them."""
     return tuple(BrokerId(node_id + number * WORKER_ID_STEP) for number in range(1, count))
 
 
 @lru_cache(maxsize=1_024)
 def topic_id_of(data: bytes) -> TopicId:
-    """The topic id with these 16 bytes. The partitions of a topic share one object, which also compares faster."""
+    """Returns the topic id with these 16 bytes.
+
+    The partitions of a topic share one object, which also compares faster.
+    """
     return UUID(bytes=data)
 
 
 def optional_topic_id(data: bytes) -> TopicId | None:
-    """The topic id in a message, where it has 16 bytes; None if the message has none."""
+    """Returns the topic id in a message, where it has 16 bytes; None if the message has none."""
     return UUID(bytes=data) if len(data) == 16 else None

@@ -81,7 +81,7 @@ class WireReader:
         elements_max: int = ELEMENTS_MAX,
         client_limit: ClientLimit | None = None,
     ) -> None:
-        """With a `client_limit`, that takes the place of `elements_max`."""
+        """Creates a reader. A `client_limit` takes the place of `elements_max`."""
         self.buffer = buffer
         self.position = position
         self.flexible = flexible
@@ -105,7 +105,7 @@ class WireReader:
         return position
 
     def unpack(self, form: struct.Struct) -> tuple[Any, ...]:
-        """Several numbers at once."""
+        """Reads several numbers at once."""
         return form.unpack_from(self.buffer, self._skip(form.size))
 
     # --- numbers ---------------------------------------------------------------------------------------------
@@ -150,7 +150,7 @@ class WireReader:
         raise WireError(f"a varint of more than {UVARINT_BYTES_MAX} bytes")
 
     def uuid(self) -> UUID | None:
-        """None for the zero id, which stands for none."""
+        """Reads an id. Returns None for the zero id, which stands for none."""
         data = self.raw(16)
         return None if data == _ZERO_ID else uuid_of(data)
 
@@ -180,7 +180,7 @@ class WireReader:
         return None if size == -1 else self.raw(size)
 
     def extent(self) -> tuple[int, int]:
-        """Where a byte string begins and ends, without a copy; (-1, -1) for null."""
+        """Returns where a byte string begins and ends, without a copy; (-1, -1) for null."""
         size = self.length()
         if size == -1:
             return -1, -1
@@ -188,27 +188,27 @@ class WireReader:
         return start, start + size
 
     def raw(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Returns the next `size` bytes."""
         start = self._skip(size)
         return bytes(self.buffer[start : start + size])
 
     def view(self, size: int) -> memoryview:
-        """The next `size` bytes, without a copy."""
+        """Returns the next `size` bytes, without a copy."""
         start = self._skip(size)
         return memoryview(self.buffer)[start : start + size]
 
     # --- arrays and tagged fields ----------------------------------------------------------------------------
 
     def length(self) -> int:
-        """The length before a byte string or an array; -1 for null."""
+        """Reads the length before a byte string or an array; -1 for null."""
         return self.uvarint() - 1 if self.flexible else self.int32()
 
     def count(self) -> int:
-        """The number of elements of an array, which must not be null."""
+        """Reads the number of elements of an array, which must not be null."""
         return self._pay_for(self.length())
 
     def nullable_count(self) -> int:
-        """The number of elements of an array; -1 for null."""
+        """Reads the number of elements of an array; -1 for null."""
         count = self.length()
         return -1 if count == -1 else self._pay_for(count)
 
@@ -232,21 +232,24 @@ class WireReader:
             )
 
     def array(self, read: Callable[[], T]) -> tuple[T, ...]:
-        """An array, each element of which `read` takes from this reader."""
+        """Reads an array, each element of which `read` takes from this reader."""
         return tuple([read() for _ in range(self.count())])
 
     def int32_array(self) -> tuple[int, ...]:
-        """An array of int32 read at once, as partition numbers may come by the thousand."""
+        """Reads an array of int32 at once, as partition numbers may come by the thousand."""
         count = self.count()
         return struct.unpack(f">{count}i", self.raw(4 * count))
 
     def tag_count(self) -> int:
-        """The number of tagged fields. They take two bytes each: a request full of them would be read for minutes."""
+        """Reads the number of tagged fields.
+
+        They take two bytes each: a request full of them would be read for minutes.
+        """
         count = self.uvarint()
         return self._pay_for(count) if count else 0
 
     def tagged_fields(self) -> dict[int, bytes]:
-        """The tagged fields by tag; none in classic versions."""
+        """Reads the tagged fields, and returns them by tag. Classic versions have none."""
         if not self.flexible:
             return {}
         return {self.uvarint(): self.raw(self.uvarint()) for _ in range(self.tag_count())}
@@ -273,7 +276,7 @@ class WireWriter:
         self._parts: list[Buffer] = []
 
     def pack(self, form: struct.Struct, *values: int) -> None:
-        """Several numbers at once."""
+        """Writes several numbers at once."""
         self._data += form.pack(*values)
 
     def int8(self, value: int) -> None:
@@ -292,7 +295,7 @@ class WireWriter:
         self._data += _ZERO_ID if value is None else value.bytes
 
     def raw(self, data: Buffer) -> None:
-        """Bytes without a length."""
+        """Writes bytes without a length."""
         self._data += data
 
     def string(self, value: str) -> None:
@@ -312,52 +315,55 @@ class WireWriter:
             self.byte_string(data)
 
     def records(self, data: Buffer) -> None:
-        """A byte string that `parts` hands out as it is, without a copy."""
+        """Writes a byte string that `parts` hands out as it is, without a copy."""
         self._data += uvarint(len(data) + 1) if self.flexible else _INT32.pack(len(data))
         if data:
             self._parts += (self._data, data)
             self._data = bytearray()
 
     def count(self, value: int) -> None:
-        """The number of elements of the array that follows, or bytes of the byte string; -1 for null."""
+        """Writes the number of elements of the array that follows, or bytes of the byte string; -1 for null."""
         self._data += uvarint(value + 1) if self.flexible else _INT32.pack(value)
 
     def array(self, values: Collection[T], write: Callable[[T], None]) -> None:
-        """An array, each element of which `write` adds to this writer."""
+        """Writes an array, each element of which `write` adds to this writer."""
         self.count(len(values))
         for value in values:
             write(value)
 
     def int32_array(self, values: Collection[int]) -> None:
-        """An array of int32 written at once."""
+        """Writes an array of int32 at once."""
         self.count(len(values))
         self._data += struct.pack(f">{len(values)}i", *values)
 
     def tags(self, fields: Sequence[bytes] = NO_TAGS) -> None:
-        """Tagged fields, each made by `tagged`, in the order of their tags; nothing in classic versions."""
+        """Writes tagged fields, each made by `tagged`, in the order of their tags; nothing in classic versions."""
         if self.flexible:
             self._data += uvarint(len(fields))
             for field in fields:
                 self._data += field
 
     def getvalue(self) -> bytes:
-        """Everything written, if there were no `records`."""
+        """Returns everything written, if there were no `records`."""
         return bytes(self._data)
 
     def parts(self) -> Sequence[Buffer]:
-        """Everything written, in pieces."""
+        """Returns everything written, in pieces."""
         self._parts.append(self._data)
         return self._parts
 
 
 @lru_cache(maxsize=1024)
 def uuid_of(data: bytes) -> UUID:
-    """The id with these 16 bytes. Requests name the same few topics again and again, and a `UUID` is slow to make."""
+    """Returns the id with these 16 bytes.
+
+    Requests name the same few topics again and again, and a `UUID` is slow to make.
+    """
     return UUID(bytes=data)
 
 
 def encoded_string(value: str, flexible: bool = False) -> bytes:
-    """A string with its length.
+    """Returns a string with its length.
 
     :raises WireError: it is too long, or no valid Unicode.
     """
@@ -372,24 +378,26 @@ def encoded_string(value: str, flexible: bool = False) -> bytes:
 
 
 def encoded_nullable_string(value: str | None, flexible: bool = False) -> bytes:
-    """The same, or null for None."""
+    """Returns a string with its length, or null for None."""
     if value is None:
         return b"\0" if flexible else b"\xff\xff"
     return encoded_string(value, flexible)
 
 
 def encoded_count(count: int, flexible: bool = False) -> bytes:
-    """The number of elements of an array, or of bytes of a byte string, as it stands before them; -1 for null."""
+    """Encodes the length that precedes an array or a byte string; -1 for null."""
     return uvarint(count + 1) if flexible else _INT32.pack(count)
 
 
 def tagged(tag: int, data: bytes) -> bytes:
-    """One tagged field, as `WireWriter.tags` takes it."""
+    """Returns one tagged field, as `WireWriter.tags` takes it."""
     return uvarint(tag) + uvarint(len(data)) + data
 
 
 def uvarint(value: int) -> bytes:
-    """A number of 0 or more as an unsigned varint: seven bits to a byte, the lowest first, as Protobuf has them too."""
+    """Returns a number of 0 or more as an unsigned varint: seven bits to a byte, the lowest first, as Protobuf has them
+    too.
+    """
     if 0 <= value < 0x80:
         return _UVARINTS_OF_ONE_BYTE[value]
     out = bytearray()

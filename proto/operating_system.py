@@ -14,16 +14,22 @@ USE_WSL: Final = (
 
 
 def can_run_servers() -> bool:
-    """False on Windows. Servers need signals, Unix sockets, and files that can be renamed while they are open."""
+    """Returns False on Windows.
+
+    Servers need signals, Unix sockets, and files that can be renamed while they are open.
+    """
     return sys.platform != "win32"
 
 
 @functools.cache
 def can_share_held_port() -> bool:
-    """True if a second socket can listen on a port that is held, as on Linux. macOS and the BSDs refuse that."""
+    """Returns True if a second socket can listen on a port that is held, as on Linux.
+
+    macOS and the BSDs refuse that.
+    """
     with socket.socket() as first, socket.socket() as second:
-        for each in (first, second):
-            each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        for listener in (first, second):
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             first.bind(("127.0.0.1", 0))
             second.bind(first.getsockname())

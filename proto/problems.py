@@ -12,17 +12,22 @@ FIRST_EVENT: Final = 64
 
 
 def is_fault(kind: int) -> bool:
-    """True if the cluster is not healthy while a problem of this kind is reported."""
+    """Returns True if the cluster is not healthy while a problem of this kind is reported."""
     return kind < FIRST_NOTICE
 
 
 def kind_name(kind: ProblemKind.ValueType) -> str:
-    """The name of a kind in JSON and in the labels of metrics, such as "damaged"."""
+    """Returns the name of a kind in JSON and in the labels of metrics, such as "damaged"."""
     return ProblemKind.Name(kind if kind in ProblemKind.values() else ProblemKind.UNKNOWN_PROBLEM).lower()
 
 
 def retention_warnings(queue: str, deleted: int, *, is_expiring: bool) -> list[str]:
-    """The sentences of JOBS_EXPIRE, which the status, `klamm queues` and the console share."""
-    lost = f"The queue {queue!r} has lost jobs that were deleted before they were done: {deleted} so far."
-    soon = f"The oldest job of {queue!r} has reached half of its topic's retention.ms. Add workers, or raise that."
-    return [lost] * bool(deleted) + [soon] * is_expiring
+    """Returns the sentences of JOBS_EXPIRE, which the status, `klamm queues` and the console share."""
+    warnings = []
+    if deleted:
+        warnings.append(f"The queue {queue!r} has lost jobs that were deleted before they were done: {deleted} so far.")
+    if is_expiring:
+        warnings.append(
+            f"The oldest job of {queue!r} has reached half of its topic's retention.ms. Add workers, or raise that."
+        )
+    return warnings

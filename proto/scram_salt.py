@@ -10,7 +10,7 @@ _DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 
 def salt_text(number: int) -> bytes:
-    """A salt as Kafka's tools make them: a random number of 130 bits with the digits 0 to z."""
+    """Returns a salt as Kafka's tools make them: a random number of 130 bits with the digits 0 to z."""
     digits = []
     while number:
         number, digit = divmod(number, len(_DIGITS))
@@ -19,5 +19,5 @@ def salt_text(number: int) -> bytes:
 
 
 def new_salt() -> bytes:
-    """A salt for a new password."""
+    """Returns a salt for a new password."""
     return salt_text(secrets.randbits(SALT_BITS))

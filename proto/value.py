@@ -13,12 +13,12 @@ class Value:
     """
 
     def as_dict(self) -> dict[str, Any]:
-        """The fields by their names, in the order of `__init__`."""
+        """Returns the fields by their names, in the order of `__init__`."""
         names = getattr(self, "__mypyc_attrs__", None) or vars(self)
         return {name: getattr(self, name) for name in names}
 
     def replace(self, **changes: Any) -> Self:
-        """A copy in which these fields have other values."""
+        """Returns a copy in which these fields have other values."""
         return type(self)(**{**self.as_dict(), **changes})
 
     def __eq__(self, other: object) -> bool:

@@ -17,7 +17,7 @@ from .store import BucketError, Listed, MissingObjectError, Store
 
 
 def open_store(config: BucketConfig, file_system: FileSystem) -> Store:
-    """Call it in the process that uses the store."""
+    """Opens the store that the configuration names. Call it in the process that uses the store."""
     assert config.url is not None
     if (url := BucketUrl.parse(config.url)).scheme == "file":
         return FolderStore(file_system, url.path, config.request_timeout_ms)
@@ -67,8 +67,8 @@ class Bucket:
     async def list(self, prefix: str) -> AsyncIterator[Listed]:
         with self._call("list"):
             await self.require_own()
-            async for each in self.store.list(prefix):
-                yield each
+            async for listed in self.store.list(prefix):
+                yield listed
 
     async def delete(self, key: str) -> None:
         invariant(key.startswith(tuple(self.owned)), f"{key} belongs to another cluster")
@@ -77,7 +77,10 @@ class Bucket:
             await self.store.delete(key)
 
     async def read_marker(self) -> None:
-        """:raises BucketError: the bucket is unavailable, or not the cluster's."""
+        """Reads the object that marks the bucket as the cluster's.
+
+        :raises BucketError: the bucket is unavailable, or not the cluster's.
+        """
         try:
             if self.marker:
                 await self.store.get(self.marker)

@@ -86,8 +86,8 @@ class CloudStore:
                 page = await anext(pages, None)
             if page is None:
                 return
-            for each in page:
-                yield Listed(each["path"], each["size"])
+            for entry in page:
+                yield Listed(entry["path"], entry["size"])
 
     async def delete(self, key: str) -> None:
         async with self._call() as client:
@@ -117,11 +117,13 @@ class CloudStore:
 
     def _prepare(self) -> None:
         if (options := self._read_options()) != self._options or self._client is None:
-            self._options, self._client = options, None
+            self._options = options
+            self._client = None
             self._client = _CLIENTS[self._url.scheme](self._url.name, prefix=self._url.path or None, **options)
 
     def _read_options(self) -> dict[str, Any]:
-        config, scheme = self._config, self._url.scheme
+        config = self._config
+        scheme = self._url.scheme
         options: dict[str, Any] = {}
         client: dict[str, Any] = {"timeout": timedelta(milliseconds=config.request_timeout_ms)}
         if config.credentials is not None:
@@ -144,7 +146,10 @@ class CloudStore:
         return {"config": options, "client_options": client, "retry_config": _RETRIES}
 
     def _reason(self, error: Exception) -> str:
-        """obstore's text has the URL and the server's answer, and both can hold keys. So only parts of it are used."""
+        """Returns a reason for the error that is safe to show.
+
+        obstore's text has the URL and the server's answer, and both can hold keys. So only parts of it are used.
+        """
         text = str(error)
         if (request := re.search(r"performing [A-Z]+ (?:https?://(?:[^/\s]*@)?([^/?\s]+))?", text)) is None:
             reason = re.sub(r"\?\S+", "", text.partition("\n")[0])
@@ -164,8 +169,8 @@ class CloudStore:
 
 
 def _status(text: str) -> str:
-    found = re.search(r"status code: (\d{3})", text)
-    return found[1] if found else ""
+    match = re.search(r"status code: (\d{3})", text)
+    return match[1] if match else ""
 
 
 def _means_missing_key(error: FileNotFoundError) -> bool:

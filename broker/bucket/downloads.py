@@ -38,7 +38,10 @@ class Batches:
     """A block that has passed its check, with an index of its batches."""
 
     def __init__(self, block: Block, data: Buffer) -> None:
-        """:raises DamagedObjectError: `data` is not what was written."""
+        """Checks and indexes a downloaded block.
+
+        :raises DamagedObjectError: `data` is not what was written.
+        """
         block.check(data)
         self.data: Final = memoryview(data)
         self.aborts: Final = BlockAborts.FromString(bytes(data[block.records_bytes :]))
@@ -73,10 +76,13 @@ class Downloads:
         self.held_bytes = 0
 
     def get(self, block: Block, on_outcome: OnOutcome) -> Batches:
-        """:raises Downloading: it is not here yet.
+        """Returns the batches of a block, and starts its download if necessary.
+
+        :raises Downloading: it is not here yet.
         :raises BucketError: its download has just failed.
         """
-        now_ms, download = self._clock.monotonic_ms(), self._downloads.get(block)
+        now_ms = self._clock.monotonic_ms()
+        download = self._downloads.get(block)
         if download is not None and isinstance(download.outcome, BucketError):
             if now_ms - download.arrived_ms < RETRY_MS:
                 raise download.outcome.with_traceback(None)
@@ -101,15 +107,17 @@ class Downloads:
         return True
 
     def forget_unused(self, *, at_once: bool = False) -> None:
-        """Call it every second or so."""
+        """Frees the downloads that nobody has used lately. Call it every second or so."""
         now_ms = self._clock.monotonic_ms()
-        for each in tuple(self._downloads.values()):
-            kept_ms = _UNUSED_MS_MAX if isinstance(each.outcome, Batches) else RETRY_MS
-            if each.outcome is not None and (at_once or now_ms - max(each.arrived_ms, each.used_ms) > kept_ms):
-                self._forget(each)
+        for download in tuple(self._downloads.values()):
+            kept_ms = _UNUSED_MS_MAX if isinstance(download.outcome, Batches) else RETRY_MS
+            if download.outcome is not None and (
+                at_once or now_ms - max(download.arrived_ms, download.used_ms) > kept_ms
+            ):
+                self._forget(download)
 
     async def close(self) -> None:
-        await end_tasks(*(each.task for each in self._downloads.values()))
+        await end_tasks(*(download.task for download in self._downloads.values()))
 
     def _begin(self, download: _Download, on_outcome: OnOutcome) -> _Download:
         self._downloads[download.block] = download
@@ -127,25 +135,28 @@ class Downloads:
             download.outcome = await asyncio.to_thread(Batches, block, data)
         except BucketError as error:
             download.outcome = error
-            self.held_bytes, download.held_bytes = self.held_bytes - download.held_bytes, 0
+            self.held_bytes -= download.held_bytes
+            download.held_bytes = 0
         download.arrived_ms = self._clock.monotonic_ms()
         on_outcome(block, download.outcome if isinstance(download.outcome, BucketError) else None)
 
     def _take_memory(self, download: _Download, *, is_awaited: bool) -> bool:
-        size_bytes, now_ms = max(download.block.size_bytes, _CHARGE_BYTES_MIN), self._clock.monotonic_ms()
+        size_bytes = max(download.block.size_bytes, _CHARGE_BYTES_MIN)
+        now_ms = self._clock.monotonic_ms()
         # Blocks that were read to their end give way at half the limit, so that one reader does not use all of it.
         if self.held_bytes + size_bytes > BYTES_MAX // 2:
-            here = [(each, each.outcome) for each in self._downloads.values() if isinstance(each.outcome, Batches)]
-            spare = [(each, BYTES_MAX // 2) for each, it in here if it.is_drained]
+            here = [(other, other.outcome) for other in self._downloads.values() if isinstance(other.outcome, Batches)]
+            spare = [(other, BYTES_MAX // 2) for other, batches in here if batches.is_drained]
             if is_awaited:
-                unread = [each for each, it in here if not it.is_drained]
-                spare += [(each, BYTES_MAX) for each in unread if now_ms - each.arrived_ms >= _TURN_MS]
-            for each, bytes_max in spare:
+                unread = [other for other, batches in here if not batches.is_drained]
+                spare += [(other, BYTES_MAX) for other in unread if now_ms - other.arrived_ms >= _TURN_MS]
+            for other, bytes_max in spare:
                 if self.held_bytes + size_bytes > bytes_max:
-                    self._forget(each)
+                    self._forget(other)
             if self.held_bytes + size_bytes > BYTES_MAX and (self.held_bytes or not is_awaited):
                 return False
-        self.held_bytes, download.held_bytes = self.held_bytes + size_bytes, size_bytes
+        self.held_bytes += size_bytes
+        download.held_bytes = size_bytes
         return True
 
     def _forget(self, download: _Download) -> None:

@@ -41,11 +41,11 @@ class FolderStore:
     async def list(self, prefix: str) -> AsyncIterator[Listed]:
         prefixes = [prefix]
         while prefixes:
-            for each in await self._call(self._entries, prefixes.pop()):
-                if each.key.endswith("/"):
-                    prefixes.append(each.key)
+            for entry in await self._call(self._entries, prefixes.pop()):
+                if entry.key.endswith("/"):
+                    prefixes.append(entry.key)
                 else:
-                    yield each
+                    yield entry
 
     async def delete(self, key: str) -> None:
         await self._call(self._remove, key)
@@ -69,7 +69,9 @@ class FolderStore:
         return tuple(f"{self._folder}/{key}".rsplit("/", depth + 1)[0] for depth in range(key.count("/") + 1))
 
     def _write(self, key: str, data: Buffer) -> None:
-        files, incoming, parents = self._files, f"{self._folder}/.incoming", self._parents(key)
+        files = self._files
+        incoming = f"{self._folder}/.incoming"
+        parents = self._parents(key)
         files.make_folder(incoming)
         descriptor = files.open(draft := f"{incoming}/{os.urandom(8).hex()}", create=True)
         try:
@@ -106,7 +108,8 @@ class FolderStore:
         try:
             if (status := self._files.status(path)) is None:
                 raise MissingObjectError(f"{key} is missing")
-            parts, end = [], status.size if end is None else min(end, status.size)
+            parts = []
+            end = status.size if end is None else min(end, status.size)
             while start < end and (part := self._files.pread(descriptor, end - start, start)):
                 parts.append(part)
                 start += len(part)
@@ -116,14 +119,17 @@ class FolderStore:
 
     def _entries(self, prefix: str) -> tuple[Listed, ...]:
         """Returns the objects of one folder, and its folders with a slash at their end."""
-        files, folder = self._files, f"{self._folder}/{prefix}"[:-1]
+        files = self._files
+        folder = f"{self._folder}/{prefix}"[:-1]
         try:
             names = files.list_folder(folder)
         except FileNotFoundError:
             return ()
         # In this order, a folder that is removed meanwhile is not taken for an object.
         keys = [prefix + name + "/" * files.is_folder(f"{folder}/{name}") for name in names if name[0] != "."]
-        return tuple(Listed(key, it.size) for key in keys if (it := files.status(f"{self._folder}/{key}".rstrip("/"))))
+        return tuple(
+            Listed(key, status.size) for key in keys if (status := files.status(f"{self._folder}/{key}".rstrip("/")))
+        )
 
     def _remove(self, key: str) -> None:
         remove_if_present(self._files, f"{self._folder}/{key}")

@@ -48,7 +48,10 @@ class History:
         wake: Callable[[], None],
         recovery_offset: Callable[[], int] = int,
     ) -> None:
-        """`record` returns what the metadata say now. `wake` is called when a download has ended that a read needs."""
+        """Creates a reader for a partition's records in the bucket.
+
+        `record` returns what the metadata say now. `wake` is called when a download has ended that a read needs.
+        """
         self._record = record
         self._recovery_offset = recovery_offset
         self._store = store
@@ -79,14 +82,14 @@ class History:
         """The current list, if it needs no download."""
         record = self._record()
         if self._list is None or self._list.record is not record:
-            if (found := ObjectList.without_reading(record, self._list)) is None:
+            if (listed := ObjectList.without_reading(record, self._list)) is None:
                 return None
-            self._take(found)
+            self._take(listed)
         return self._list
 
     def object_list(self) -> ObjectList:
-        if (found := self.known_list) is not None:
-            return found
+        if (listed := self.known_list) is not None:
+            return listed
         if self.loading is None:
             if self.list_error is not None and self._clock.monotonic_ms() < self._retry_ms:
                 raise self.list_error.with_traceback(None)
@@ -97,7 +100,8 @@ class History:
         try:
             self._take(await ObjectList.load(self._store, self._record(), self._list))
         except BucketError as error:
-            self.list_error, self._retry_ms = error, self._clock.monotonic_ms() + RETRY_MS
+            self.list_error = error
+            self._retry_ms = self._clock.monotonic_ms() + RETRY_MS
         finally:
             self.loading = None
         if (offset := self._awaited_offset) is not None:
@@ -110,9 +114,10 @@ class History:
                 pass  # the fetch gets it too
             self._wake()
 
-    def _take(self, found: ObjectList) -> None:
-        self._list, self.list_error = found, None
-        for block in [each for each in self.damaged if not found.has(each)]:
+    def _take(self, listed: ObjectList) -> None:
+        self._list = listed
+        self.list_error = None
+        for block in [block for block in self.damaged if not listed.has(block)]:
             del self.damaged[block]
 
     # --- records ---------------------------------------------------------------------------------------------
@@ -120,7 +125,9 @@ class History:
     def read(
         self, offset: int, *, max_bytes: int, end_offset: int, min_one_batch: bool, large_bytes_max: int
     ) -> tuple[Buffer, list[AbortedTransaction]]:
-        """Like `PartitionLog.view`. It also returns the aborted transactions, which come from the same block.
+        """Reads batches from the bucket, like `PartitionLog.view`.
+
+        It also returns the aborted transactions, which come from the same block.
 
         :raises LargeBatchError: as `PartitionLog.view`.
         """
@@ -132,23 +139,25 @@ class History:
         if (block := next(blocks, None)) is None:
             raise BucketError(f"offset {offset} is neither on the disk nor in the bucket; see klamm status")
         try:
-            found = self._batches(block)
+            downloaded = self._batches(block)
         finally:
             if offset in self._continued_at:  # otherwise the reader may only want a sample
                 ahead_bytes = 0
-                for each in islice(blocks, _AHEAD_BLOCKS_MAX):
-                    ahead_bytes += each.records_bytes
-                    if not self._downloads.read_ahead(each, self.note) or ahead_bytes >= _AHEAD_BYTES:
+                for next_block in islice(blocks, _AHEAD_BLOCKS_MAX):
+                    ahead_bytes += next_block.records_bytes
+                    if not self._downloads.read_ahead(next_block, self.note) or ahead_bytes >= _AHEAD_BYTES:
                         break
-        positions, first = found.positions, bisect_right(found.next_offsets, offset)
+        positions = downloaded.positions
+        first = bisect_right(downloaded.next_offsets, offset)
         last = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + min_one_batch)
-        last = min(last, bisect_right(found.next_offsets, end_offset))
+        last = min(last, bisect_right(downloaded.next_offsets, end_offset))
         if last <= first:
             return b"", []
         if positions[last] - positions[first] > max(max_bytes, large_bytes_max, USUAL_BATCH_BYTES_MAX):
             raise LargeBatchError
-        next_offset, aborts = found.next_offsets[last - 1], found.aborts
-        found.is_drained = next_offset == block.end_offset
+        next_offset = downloaded.next_offsets[last - 1]
+        aborts = downloaded.aborts
+        downloaded.is_drained = next_offset == block.end_offset
         self._continued_at.append(next_offset)
         begun = bisect_left(aborts.first_offsets, next_offset)
         aborted = [
@@ -156,9 +165,9 @@ class History:
             for index in range(begun)
             if aborts.marker_offsets[index] >= offset
         ]
-        records = found.data[positions[first] : positions[last]]
+        records = downloaded.data[positions[first] : positions[last]]
         # A slice keeps its whole block in memory until a client has taken it, so a small one is copied.
-        return records if len(records) * _SLICES_MAX >= len(found.data) else bytes(records), aborted
+        return records if len(records) * _SLICES_MAX >= len(downloaded.data) else bytes(records), aborted
 
     def _batches(self, block: Block) -> Batches:
         try:
@@ -184,37 +193,38 @@ class History:
     # --- look-ups --------------------------------------------------------------------------------------------
 
     def offset_for_timestamp(self, timestamp_ms: int, below: int, find_first: FindFirst) -> TimedOffset | None:
-        """Like `PartitionLog.offset_for_timestamp`, in the blocks that begin below an offset."""
+        """Searches like `PartitionLog.offset_for_timestamp`, in the blocks that begin below an offset."""
         start = self._record().start_offset
         for block in self._blocks(below):
             if block.max_timestamp >= timestamp_ms:
-                found = self._batches(block)
-                for index in range(bisect_right(found.next_offsets, start), len(found.timestamps)):
-                    if found.timestamps[index] >= timestamp_ms:
-                        batch = found.data[found.positions[index] : found.positions[index + 1]]
+                downloaded = self._batches(block)
+                for index in range(bisect_right(downloaded.next_offsets, start), len(downloaded.timestamps)):
+                    if downloaded.timestamps[index] >= timestamp_ms:
+                        batch = downloaded.data[downloaded.positions[index] : downloaded.positions[index + 1]]
                         if record := find_first(parse_header(batch), batch.tobytes, timestamp_ms, start):
                             return record
         return None
 
     def max_timestamp(self, below: int, find_first: FindFirst) -> TimedOffset | None:
-        """Like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
+        """Searches like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
         start, newest = self._record().start_offset, 0
         for block in self._blocks(below):
             if block.base_offset > start:
                 newest = max(newest, block.max_timestamp)
             else:  # its newest record may be deleted, even if it begins at the start: that can be within a batch
-                found = self._batches(block)
-                newest = max(found.timestamps[bisect_right(found.next_offsets, start) + 1 :], default=0)
+                downloaded = self._batches(block)
+                newest = max(downloaded.timestamps[bisect_right(downloaded.next_offsets, start) + 1 :], default=0)
         record = None
         while newer := self.offset_for_timestamp(max(newest, 0), below, find_first):  # the start may be within a batch
-            record, newest = newer, newer[0] + 1
+            record = newer
+            newest = newer[0] + 1
         return record
 
     def _blocks(self, below: int) -> takewhile[Block]:
         listed = self.object_list()
         if listed.record.end_offset < below:
             raise BucketError("some records are neither on the disk nor in the bucket; see klamm status")
-        return takewhile(lambda each: each.base_offset < below, listed.blocks_from(listed.record.start_offset))
+        return takewhile(lambda block: block.base_offset < below, listed.blocks_from(listed.record.start_offset))
 
     def epoch_for_offset(self, offset: int) -> LeaderEpoch | None:
         """Returns None if that would need a download."""
@@ -222,13 +232,17 @@ class History:
         return None if block is None else LeaderEpoch(block.leader_epoch)
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch, Offset] | None:
-        """Like `EpochCache.end_offset_for`. Returns None if that would need a download, or the epoch ends on disk."""
+        """Returns where an epoch ends, like `EpochCache.end_offset_for`.
+
+        Returns None if that would need a download, or the epoch ends on disk.
+        """
         if (listed := self.known_list) is None or not listed.objects:
             return None
-        index = bisect_right(listed.objects, int(epoch), key=lambda each: each.blocks[0].leader_epoch)
-        start, found = listed.record.start_offset, epoch
+        index = bisect_right(listed.objects, int(epoch), key=lambda entry: entry.blocks[0].leader_epoch)
+        start = listed.record.start_offset
+        floor_epoch = epoch
         for block in listed.blocks_from(max(start, listed.objects[max(index - 1, 0)].base_offset)):
             if block.leader_epoch > epoch:
-                return found, Offset(max(block.base_offset, start))
-            found = LeaderEpoch(block.leader_epoch)
+                return floor_epoch, Offset(max(block.base_offset, start))
+            floor_epoch = LeaderEpoch(block.leader_epoch)
         return None

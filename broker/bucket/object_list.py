@@ -19,8 +19,8 @@ class ObjectList:
 
     def __init__(self, record: RemoteLogRecord, objects: Sequence[RemoteObject]) -> None:
         self.record: Final = record
-        self.objects: Final = [each for each in objects if end_of(each) > record.start_offset]
-        self._ends = [end_of(each) for each in self.objects]
+        self.objects: Final = [entry for entry in objects if end_of(entry) > record.start_offset]
+        self._ends = [end_of(entry) for entry in self.objects]
 
     @classmethod
     def without_reading(cls, record: RemoteLogRecord, known: ObjectList | None) -> ObjectList | None:
@@ -30,11 +30,14 @@ class ObjectList:
 
     @classmethod
     async def load(cls, store: Store, record: RemoteLogRecord, known: ObjectList | None = None) -> ObjectList:
-        """:raises BucketError: the footers cannot be read. A list is never returned in part."""
+        """Reads the list from the footers of its objects.
+
+        :raises BucketError: the footers cannot be read. A list is never returned in part.
+        """
         objects = list(record.newest)
         while not _is_complete(record, objects := _joined(known, objects)):
             objects[:0] = await _read_earlier(store, objects)
-        if any(end_of(one) != other.base_offset for one, other in pairwise(objects)):
+        if any(end_of(previous) != other.base_offset for previous, other in pairwise(objects)):
             raise DamagedObjectError(f"the objects before {objects[-1].key} do not follow one another")
         return cls(record, objects)
 
@@ -44,18 +47,21 @@ class ObjectList:
             yield from (block for block in blocks_of(self.objects[index]) if block.end_offset > offset)
 
     def has(self, block: Block) -> bool:
-        """False if the block is below the start, or its object was replaced."""
+        """Returns False if the block is below the start, or its object was replaced."""
         return block == next(self.blocks_from(max(block.base_offset, self.record.start_offset)), None)
 
 
 async def read_footer(store: Store, entry: RemoteObject) -> ObjectFooter:
-    """:raises BucketError: it cannot be read."""
+    """Reads the footer of an object.
+
+    :raises BucketError: it cannot be read.
+    """
     position = sum(block.size_bytes for block in entry.blocks)
     return decode_footer(entry.key, await store.get(entry.key, position, entry.size_bytes))
 
 
 async def read_unlisted_footer(store: Store, listed: Listed) -> ObjectFooter:
-    """Like `read_footer`, for an object that is known only from a listing. Its entry is complete.
+    """Reads the footer of an object that is known only from a listing. Its entry is complete.
 
     It checks the blocks too, because the object may be an upload that was stored damaged and never listed.
     """
@@ -72,7 +78,10 @@ def _is_complete(record: RemoteLogRecord, objects: list[RemoteObject]) -> bool:
 
 
 def _joined(known: ObjectList | None, objects: list[RemoteObject]) -> list[RemoteObject]:
-    """The objects before a given one never change, so they can come from any list that has it."""
+    """Puts the known earlier objects in front of these.
+
+    The objects before a given one never change, so they can come from any list that has it.
+    """
     if known is not None and objects:
         index = bisect_right(known.objects, objects[0].base_offset, key=end_of)
         if index < len(known.objects) and known.objects[index].key == objects[0].key:
@@ -88,6 +97,6 @@ async def _read_earlier(store: Store, objects: list[RemoteObject]) -> list[Remot
         except UnreadableObjectError as error:
             failure = error
             continue
-        if earlier := [each for each in footer.earlier if each.base_offset < objects[0].base_offset]:
+        if earlier := [entry for entry in footer.earlier if entry.base_offset < objects[0].base_offset]:
             return earlier
     raise failure

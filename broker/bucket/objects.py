@@ -50,10 +50,10 @@ class Name(NamedTuple):
     @classmethod
     def of(cls, key: str) -> Name | None:
         """Returns None if the key has another form."""
-        if (found := _KEY.fullmatch(key)) is None:
+        if (match := _KEY.fullmatch(key)) is None:
             return None
-        partition, *numbers = map(int, found.groups()[1:])
-        return cls(TopicIdPartition(TopicId(found[1]), partition), *numbers)
+        partition, *numbers = map(int, match.groups()[1:])
+        return cls(TopicIdPartition(TopicId(match[1]), partition), *numbers)
 
 
 def folder_of(prefix: str, partition: TopicIdPartition) -> str:
@@ -75,20 +75,25 @@ class Block(NamedTuple):
     leader_epoch: int
 
     def check(self, data: Buffer) -> None:
-        """:raises DamagedObjectError: these are not its bytes."""
+        """Checks the bytes that were downloaded for this block.
+
+        :raises DamagedObjectError: these are not its bytes.
+        """
         if len(data) != self.size_bytes or crc32c(data) != self.crc:
             flaw = "is cut short" if len(data) < self.size_bytes else "fails its checksum"
             raise DamagedObjectError(f"{self.key} {flaw} at offsets {self.base_offset} to {self.end_offset - 1}")
 
 
 def blocks_of(entry: RemoteObject) -> Iterator[Block]:
-    position, offset = 0, entry.base_offset
-    for each in entry.blocks:
-        sizes = each.records_bytes, each.size_bytes
+    position = 0
+    offset = entry.base_offset
+    for block in entry.blocks:
+        sizes = block.records_bytes, block.size_bytes
         yield Block(
-            entry.key, position, offset, each.end_offset, *sizes, each.crc, each.max_timestamp, each.leader_epoch
+            entry.key, position, offset, block.end_offset, *sizes, block.crc, block.max_timestamp, block.leader_epoch
         )
-        position, offset = position + each.size_bytes, each.end_offset
+        position += block.size_bytes
+        offset = block.end_offset
 
 
 def end_of(entry: RemoteObject) -> int:
@@ -96,11 +101,11 @@ def end_of(entry: RemoteObject) -> int:
 
 
 def records_bytes_of(entry: RemoteObject) -> int:
-    return sum(each.records_bytes for each in entry.blocks)
+    return sum(block.records_bytes for block in entry.blocks)
 
 
 def decode_footer(key: str, data: Buffer) -> ObjectFooter:
-    """`data` is the end of an object, with all of its footer.
+    """Decodes the footer of an object. `data` is the end of an object, with all of its footer.
 
     :raises DamagedObjectError: it fails its checksum.
     """
@@ -130,11 +135,12 @@ class ObjectWriter:
         return self._position >= OBJECT_BYTES or len(self.entry.blocks) >= BLOCKS_MAX
 
     def end_block(self, end_offset: int, max_timestamp: int, leader_epoch: int, aborted: Iterable[AbortMarker]) -> None:
-        records_bytes, aborts = self.open_bytes, BlockAborts()
-        for each in aborted:
-            aborts.producer_ids.append(each.producer_id)
-            aborts.first_offsets.append(each.first_offset)
-            aborts.marker_offsets.append(each.offset)
+        records_bytes = self.open_bytes
+        aborts = BlockAborts()
+        for marker in aborted:
+            aborts.producer_ids.append(marker.producer_id)
+            aborts.first_offsets.append(marker.first_offset)
+            aborts.marker_offsets.append(marker.offset)
         self.data += aborts.SerializeToString()
         with memoryview(self.data) as view:
             crc = crc32c(view[self._position :])
@@ -146,7 +152,8 @@ class ObjectWriter:
             max_timestamp=max_timestamp,
             leader_epoch=leader_epoch,
         )
-        self._position, self.end_offset = len(self.data), end_offset
+        self._position = len(self.data)
+        self.end_offset = end_offset
 
     def finish(self, key: str, earlier: list[RemoteObject], footer: ObjectFooter) -> None:
         """Adds the footer, which names this object and those before it. `data` and `entry` are then complete."""

@@ -45,8 +45,8 @@ class RoundName(NamedTuple):
 
 def round_names(keys: Iterable[str]) -> list[RoundName]:
     """Returns the rounds among these keys. Those of one cluster are in order, oldest first."""
-    found = filter(None, map(_ROUND.fullmatch, keys))
-    return sorted(RoundName(each[1], int(each[2]), int(each[3]), each[4] == "full") for each in found)
+    matches = filter(None, map(_ROUND.fullmatch, keys))
+    return sorted(RoundName(match[1], int(match[2]), int(match[3]), match[4] == "full") for match in matches)
 
 
 def tail_key(prefix: str, number: int, random_part: bytes) -> str:
@@ -55,7 +55,7 @@ def tail_key(prefix: str, number: int, random_part: bytes) -> str:
 
 def round_of_tail(key: str) -> int | None:
     """Returns the number of the round for which a tail was put, or None if the key is not that of a tail."""
-    return None if (found := _TAIL.fullmatch(key)) is None else int(found[1])
+    return None if (match := _TAIL.fullmatch(key)) is None else int(match[1])
 
 
 def named_clusters(keys: Iterable[str], cluster_id: str, kind: str) -> list[str]:
@@ -69,7 +69,10 @@ def encode(message: Round | RestorePlan) -> bytes:
 
 
 def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
-    """:raises DamagedObjectError: it is cut short, or fails its checksum."""
+    """Decodes a stored object.
+
+    :raises DamagedObjectError: it is cut short, or fails its checksum.
+    """
     try:
         return kind.FromString(zlib.decompress(data, wbits=31))
     except zlib.error:
@@ -77,7 +80,10 @@ def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
 
 
 def decode_tail(entry: RoundTail, data: Buffer) -> Tail:
-    """:raises DamagedObjectError: it fails its checksum."""
+    """Decodes a tail.
+
+    :raises DamagedObjectError: it fails its checksum.
+    """
     if crc32c(data) != entry.crc:
         raise DamagedObjectError(f"{entry.key} fails its checksum")
     return Tail.FromString(bytes(data))

@@ -29,12 +29,15 @@ _HASHED_BYTES_MAX: Final = 64 * 1024
 
 
 def level_for(left_ms: int, level_count: int = LEVELS) -> int:
-    """The longest level that fits the time left, and at least the first."""
+    """Returns the longest level that fits the time left, and at least the first."""
     return max(0, min(bisect_right(WAITS_MS, left_ms), level_count) - 1)
 
 
 def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
-    """How long a batch has yet to wait. One that was stamped by a faster clock does not wait: it would block others."""
+    """Returns how long a batch has yet to wait.
+
+    One that was stamped by a faster clock does not wait: it would block others.
+    """
     return max(0, appended_ms + WAITS_MS[min(level, LEVELS - 1)] - now_ms) if appended_ms <= now_ms else 0
 
 
@@ -42,7 +45,7 @@ class Step:
     """The records that are moved together, by their destinations."""
 
     def __init__(self, now_ms: int, level_count: int, partition_count: int, keyless_partition: int) -> None:
-        """`now_ms` must not be later than the true time."""
+        """Begins an empty step. `now_ms` must not be later than the true time."""
         self._now_ms = now_ms
         self._level_count = level_count
         self._partition_count = partition_count
@@ -55,7 +58,8 @@ class Step:
     def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, flag: int) -> None:
         """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
         key_at, digits_at, digits = find_deliver_after(records, start)
-        body, due_ms = records[key_at:end], max(0, int(digits or 0) - skipped_ms)
+        body = records[key_at:end]
+        due_ms = max(0, int(digits or 0) - skipped_ms)
         if skipped_ms and digits:
             body = records[key_at:digits_at] + b"%0*d" % (len(digits), due_ms) + records[digits_at + len(digits) : end]
         self.size_bytes += end - start
@@ -69,13 +73,13 @@ class Step:
 
 def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes:
     """Encodes a record that is due at this time, whatever its headers have said before."""
-    kept = [*(each for each in headers if each[0] != DELIVER_AFTER), (DELIVER_AFTER, b"%d" % due_ms)]
+    kept = [*(header for header in headers if header[0] != DELIVER_AFTER), (DELIVER_AFTER, b"%d" % due_ms)]
     encoded = b"".join(sized(name.encode()) + sized(content) for name, content in kept)
     return sized(key) + sized(value) + write_varint(len(kept)) + encoded
 
 
 def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0) -> bytes:
-    """An uncompressed batch without a producer, whose records all have this timestamp."""
+    """Returns an uncompressed batch without a producer, whose records all have this timestamp."""
     records = b"".join(sized(b"\0\0" + write_varint(delta) + body) for delta, body in enumerate(bodies))
     count = len(bodies)
     return signed_batch(

@@ -75,7 +75,8 @@ class Mover:
         self._woken = asyncio.Event()
         self._watch: WaitingFetch | None = None
         self._step_count = 0
-        self._refusal, self._refusal_ends_ms = "", 0
+        self._refusal = ""
+        self._refusal_ends_ms = 0
         self.topic: Final = topic
         self.name: Final = name
         self.is_wanted = False
@@ -113,10 +114,10 @@ class Mover:
 
     async def _move(self) -> int | None:
         """Moves what one read finds. Returns the time until the next one, or None if the log will wake the mover."""
-        found = self._host.partitions.leading(self.topic, self.name.topic_id, self.name.partition, None)
-        if isinstance(found, ErrorCode):
+        leading = self._host.partitions.leading(self.topic, self.name.topic_id, self.name.partition, None)
+        if isinstance(leading, ErrorCode):
             return RETRY_MS  # the leadership is moving, or the log has failed and has reported that
-        partition, leader = found
+        partition, leader = leading
         offset = partition.log.log_start_offset
         if offset >= partition.last_stable_offset:
             if self._watch is None or self._watch.done:
@@ -133,9 +134,14 @@ class Mover:
         return await self._move_batches(route, outcome, offset)
 
     async def _move_batches(self, route: Route, outcome: FetchOutcome, first_offset: int) -> int:
-        data, is_level = bytes(outcome.records), self.topic.endswith(LADDER_SUFFIX)
-        aborted = AbortedBatches((each.first_offset, each.producer_id) for each in outcome.aborted_transactions or ())
-        step, time_slice, wait_ms = self._new_step(), TimeSlice(), 0
+        data = bytes(outcome.records)
+        is_level = self.topic.endswith(LADDER_SUFFIX)
+        aborted = AbortedBatches(
+            (transaction.first_offset, transaction.producer_id) for transaction in outcome.aborted_transactions or ()
+        )
+        step = self._new_step()
+        time_slice = TimeSlice()
+        wait_ms = 0
         last: RecordBatchHeader | None = None
         for position, header in batches(data):
             skipped_ms = self._host.skipped_ms(self.name, header.next_offset)
@@ -162,7 +168,9 @@ class Mover:
 
     def _new_step(self) -> Step:
         image = self._host.image()
-        target, ladder = (len(image.topics[image.topic_names[each]].partitions) for each in route_of(image, self.topic))
+        target, ladder = (
+            len(image.topics[image.topic_names[topic]].partitions) for topic in route_of(image, self.topic)
+        )
         return Step(earliest_wall_ms(self._clock), ladder, target, self._step_count)
 
     async def _finish(self, route: Route, step: Step, end_offset: int, last: RecordBatchHeader) -> None:
@@ -198,7 +206,8 @@ class Mover:
                 elif error.error_code in _REFUSALS and is_due:
                     self._refusal = f"The topic refuses some that are due, and they are tried again: {error}"
                     self._refusal_ends_ms = self._clock.monotonic_ms() + 2 * REFUSED_WAIT_MS
-                    number, is_due = level_for(REFUSED_WAIT_MS), False
+                    number = level_for(REFUSED_WAIT_MS)
+                    is_due = False
                 else:
                     await self._pause_or_raise(
                         route, f"Writing to the {'topic' if is_due else 'ladder'} has failed: {error}"
@@ -214,11 +223,15 @@ class Mover:
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError
-        to, fitted = TopicIdPartition(topic.topic_id, number), await compressed_to_fit(batch, bytes_max)
+        to = TopicIdPartition(topic.topic_id, number)
+        fitted = await compressed_to_fit(batch, bytes_max)
         await self._host.forwarder.append(to, fitted, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:
-        """:raises KafkaError: the step is given up. Whoever leads next repeats it."""
+        """Waits before the next attempt.
+
+        :raises KafkaError: the step is given up. Whoever leads next repeats it.
+        """
         self._show(problem)
         if not self.is_wanted or route_of(self._host.image(), self.topic) != route:
             raise KafkaError(problem)
@@ -227,7 +240,8 @@ class Mover:
     def _show(self, problem: str) -> None:
         if problem == self.problem:
             return
-        self.problem, problems = problem, self._host.partitions.problems
+        self.problem = problem
+        problems = self._host.partitions.problems
         if problem:
             logger.warning("delayed_records_wait partition=%s-%d reason=%s", self.topic, self.name.partition, problem)
             message = f"Delayed records for {target_name(self.topic)!r} are not delivered. {problem.rstrip('.')}."
@@ -237,11 +251,12 @@ class Mover:
 
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:
-    """The wanted partition if it takes records now, or else another one that does."""
+    """Returns the wanted partition if it takes records now, or else another one that does."""
     needed = image.topic_config(topic.name).effective_min_insync_replicas
     working = [
-        each.partition
-        for each in topic.partitions
-        if each.leader is not None and len(each.isr) >= needed(len(each.replicas) - len(each.adding_replicas))
+        partition.partition
+        for partition in topic.partitions
+        if partition.leader is not None
+        and len(partition.isr) >= needed(len(partition.replicas) - len(partition.adding_replicas))
     ]
     return wanted if wanted in working or not working else working[wanted % len(working)]

@@ -49,11 +49,11 @@ class Movers(MoverHost):
         if self._is_stopped or (image.topics is before.topics and image.configs is before.configs):
             return
         led = {
-            each.topic_id_partition: (name, each.leader_epoch > each.first_leader_epoch)
+            partition.topic_id_partition: (name, partition.leader_epoch > partition.first_leader_epoch)
             for name, topic in image.topics.items()
             if target_of(image, name) is not None
-            for each in topic.partitions
-            if each.leader == self.partitions.broker_id
+            for partition in topic.partitions
+            if partition.leader == self.partitions.broker_id
         }
         for key, (name, has_predecessor) in led.items():
             mover = self._movers.get(key) or self._start(name, key)
@@ -80,7 +80,7 @@ class Movers(MoverHost):
             del self._movers[mover.name], self._tasks[mover]
 
     async def stop(self, *, finishes_steps: bool) -> None:
-        """Call it while this broker still leads, because a step that is cut short is repeated."""
+        """Stops all movers. Call it while this broker still leads, because a step that is cut short is repeated."""
         self._is_stopped = True
         for mover in self.all:
             mover.is_wanted = False
@@ -91,11 +91,12 @@ class Movers(MoverHost):
 
     async def _delete_moved(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         """Ends a step of this leader or of an earlier one."""
-        asked, end_offset = request.moved.partition, request.moved.end_offset
-        found = self.partitions.leading(asked.topic, TopicId(bytes=asked.topic_id), asked.partition, None)
-        if isinstance(found, ErrorCode):
-            raise error_for(found)
-        log = found[0].log
+        asked = request.moved.partition
+        end_offset = request.moved.end_offset
+        leading = self.partitions.leading(asked.topic, TopicId(bytes=asked.topic_id), asked.partition, None)
+        if isinstance(leading, ErrorCode):
+            raise error_for(leading)
+        log = leading[0].log
         is_here = end_offset <= log.log_end_offset
         if not is_here or log.epoch_cache.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
             end_offset = log.log_start_offset  # they are deleted already, or an unclean election has replaced them

@@ -22,32 +22,36 @@ BYTES_MAX: Final = 4 * 1024 * 1024
 """Of one copy. Decompressing more would block the event loop."""
 _RECORDS_MAX: Final = 5_000
 """More than a step of a mover can have."""
-_COPIES, _GROUP, _ATTEMPTS = "__delay.copies", "__delay.group", "__delay.attempts"
+_COPIES = "__delay.copies"
+_GROUP = "__delay.group"
+_ATTEMPTS = "__delay.attempts"
 _END: Final = re.compile(rb"\x20__delay\.attempts.(\d{1,5})\x18deliverAfter.\d+\Z", re.DOTALL)
 _END_BYTES_MAX: Final = 64
 
 
 def retry_body(job: Record, group_id: str, attempts: int, due_ms: int) -> bytes | None:
     """Encodes the copy. None if the job has been copied too often."""
-    headers = [(each.key, each.value if each.HasField("value") else None) for each in job.headers]
+    headers = [(header.key, header.value if header.HasField("value") else None) for header in job.headers]
     digits = (dict(headers).get(_COPIES) or b"")[:9]
     copies = int(digits) + 1 if digits.isdigit() else 1
     own = {_COPIES: b"%d" % copies, _GROUP: group_id.encode(), _ATTEMPTS: b"%d" % attempts}
-    key, value = (job.key if job.HasField("key") else None), (job.value if job.HasField("value") else None)
-    kept = [each for each in headers if each[0] not in own]
+    key = job.key if job.HasField("key") else None
+    value = job.value if job.HasField("value") else None
+    kept = [header for header in headers if header[0] not in own]
     return body_of(due_ms, key, value, [*kept, *own.items()]) if copies <= COPIES_MAX else None
 
 
 def attempts_in(batch: Buffer, header: RecordBatchHeader, group_id: str) -> list[tuple[int, int | None]]:
-    """The offsets of the copies in a flagged batch, with this group's attempts, or with None for other groups."""
-    own, found = sized(_GROUP.encode()) + sized(group_id.encode()), []
+    """Returns the offsets of the copies in a flagged batch, with this group's attempts, or None for other groups."""
+    own = sized(_GROUP.encode()) + sized(group_id.encode())
+    copies = []
     try:
         records = records_of(bytes(batch), header, 2 * BYTES_MAX)
         for start, end, delta, _, _ in scan_records(records, min(header.record_count, _RECORDS_MAX)):
             match = _END.search(records, max(start, end - _END_BYTES_MAX), end)
             if match is not None and 0 <= delta <= header.last_offset_delta:
                 is_own = records.endswith(own, start, match.start())
-                found.append((header.base_offset + delta, int(match[1]) if is_own else None))
+                copies.append((header.base_offset + delta, int(match[1]) if is_own else None))
     except KafkaError:
         return []  # no mover has written it, so its records are ordinary jobs
-    return found
+    return copies

@@ -56,10 +56,10 @@ def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Off
     :raises CorruptFileError: it is torn.
     """
     rows = _read_lines(file_system, path, _OFFSET_LINE) or ()
-    found = {TopicPartition(topic, int(partition)): Offset(int(offset)) for topic, partition, offset in rows}
-    if max(found.values(), default=0) >= 2**63:
+    offsets = {TopicPartition(topic, int(partition)): Offset(int(offset)) for topic, partition, offset in rows}
+    if max(offsets.values(), default=0) >= 2**63:
         raise CorruptFileError(f"{path} has a number that is no offset")
-    return found
+    return offsets
 
 
 def write_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntry], *, sync: bool = True) -> None:
@@ -68,7 +68,9 @@ def write_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntr
 
 
 def overwrite_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntry]) -> bool:
-    """Like `write_epochs` without a sync, and faster. Returns False if only `write_epochs` can do it.
+    """Writes the epochs like `write_epochs`, but faster and without a sync.
+
+    Returns False if only `write_epochs` can do it.
 
     :raises OSError: the disk failed, and the file may be torn.
     """
@@ -113,7 +115,8 @@ def _read_lines(file_system: FileSystem, path: str, line: re.Pattern[str]) -> li
         raise CorruptFileError(
             f"{path} does not begin with its version and count, or does not end with a complete line"
         )
-    rows, count = line.findall(text, head.end()), text.count("\n", head.end())
+    rows = line.findall(text, head.end())
+    count = text.count("\n", head.end())
     if not len(rows) == count == int(head[1]):
         raise CorruptFileError(f"{path} says {head[1]} entries and holds {count}, or one is incomplete")
     return rows
@@ -125,7 +128,10 @@ def encode_uuid(value: UUID) -> str:
 
 
 def decode_uuid(text: str) -> UUID:
-    """:raises ValueError: it is not 22 characters of base64."""
+    """Decodes an id from Kafka's text form.
+
+    :raises ValueError: it is not 22 characters of base64.
+    """
     try:
         return UUID(bytes=base64.b64decode(text + "==", altchars=b"-_", validate=True))
     except binascii.Error as error:

@@ -28,8 +28,9 @@ def read_for_consumer(
     min_one_batch: bool = True,
     large_bytes_max: int | None = None,
 ) -> Buffer:
-    """Like `PartitionLog.view`, without batches that hold no records. They are included only if there is nothing else
-    up to `end_offset`, so that the consumer can continue after them.
+    """Reads like `PartitionLog.view`, but leaves out batches that hold no records.
+
+    They are included only if there is nothing else up to `end_offset`, so that the consumer can continue after them.
 
     :raises KafkaError, LargeBatchError: as `PartitionLog.view`.
     """

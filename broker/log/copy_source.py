@@ -31,7 +31,7 @@ def position_of(log: PartitionLog, offset: int) -> int:
 
 
 def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes: int) -> Buffer:
-    """Like `PartitionLog.view`, but `offset` may be below the log start, as long as a segment has it."""
+    """Reads like `PartitionLog.view`, but `offset` may be below the log start, as long as a segment has it."""
     try:
         return log.internals.reader.read(offset, max_bytes, end_offset, True, log_end_offset=log.log_end_offset)
     except OSError as error:
@@ -39,7 +39,7 @@ def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes:
 
 
 def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:
-    """Like `PartitionLog.aborted_transactions`, with the offsets of their markers."""
+    """Returns the same as `PartitionLog.aborted_transactions`, with the offsets of their markers."""
     try:
         return log.aborted.markers(Offset(start), Offset(end))
     except (OSError, CorruptFileError) as error:
@@ -60,7 +60,7 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
             if damaged is not None and damaged.end_offset > log.log_start_offset:
                 raise LogCorruptError(log.topic_partition, log.directory, Offset(damaged.first_offset), damaged.reason)
             await asyncio.sleep(0)
-            if log.closed or log.truncations != truncations or any(each.removed for each in segments):
+            if log.closed or log.truncations != truncations or any(segment.removed for segment in segments):
                 raise LogChangedError(f"{log.topic_partition} has changed while it was read")
     except (OSError, CorruptFileError) as error:
         raise log.storage.error("cannot read the state of the producers", error) from error

@@ -66,7 +66,7 @@ class LogDamage:
         state: LogState,
         bounds: Callable[[], tuple[Offset, Offset]],
     ) -> None:
-        """`bounds` returns the log start and the log end."""
+        """Begins to track the damage of a log. `bounds` returns the log start and the log end."""
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
@@ -94,8 +94,8 @@ class LogDamage:
         if not self.any:
             return ()
         start = self._bounds()[0]
-        ranges = (each for segment in self._segments for each in segment.damage)
-        return tuple(each for each in ranges if _is_visible(each, start))
+        ranges = (damaged for segment in self._segments for damaged in segment.damage)
+        return tuple(damaged for damaged in ranges if _is_visible(damaged, start))
 
     @property
     def differing(self) -> list[Segment]:
@@ -106,34 +106,37 @@ class LogDamage:
     def at(self, offset: int) -> DamagedRange | None:
         """Returns the range that holds `offset`."""
         ranges = self._segments.containing(offset).damage
-        return next((each for each in ranges if each.first_offset <= offset < each.end_offset), None)
+        return next((damaged for damaged in ranges if damaged.first_offset <= offset < damaged.end_offset), None)
 
     def hides_timestamps(self, damaged: DamagedRange) -> bool:
-        """True if no time index knows the batches of this range."""
+        """Returns True if no time index knows the batches of this range."""
         return damaged.position == damaged.end_position or self._segments.containing(damaged.segment).lacks_timestamps
 
     def repairable_from(self) -> int:
         """Returns the first offset that waits for a repair; a very large one if there is none."""
-        waiting = (each.first_offset for each in self.ranges if each not in self.unrepairable)
+        waiting = (damaged.first_offset for damaged in self.ranges if damaged not in self.unrepairable)
         return max(next(waiting, _ANYWHERE), self._bounds()[0])
 
     # -- what cannot be served
 
     def error(self, damaged: DamagedRange, offset: int) -> LogCorruptError:
-        """The error for a reader that needs `offset`."""
+        """Returns the error for a reader that needs `offset`."""
         kind = UnrepairableError if damaged in self.unrepairable else LogCorruptError
         path = self._segments.containing(damaged.segment).path
         return kind(self._storage.topic_partition, path, Offset(offset), damaged.reason)
 
     def state_error(self, *, is_read: bool = False) -> LogCorruptError:
-        """The error for a request that depends on state that must be rebuilt first. A producer may always try again."""
+        """Returns the error for a request that depends on state that must be rebuilt first.
+
+        A producer may always try again.
+        """
         reason = "what is known of producers and transactions depends on the records there"
-        offset = next((each.first_offset for each in self.ranges), self._bounds()[0])
+        offset = next((damaged.first_offset for damaged in self.ranges), self._bounds()[0])
         kind = UnrepairableError if is_read and self.unrepairable.intersection(self.ranges) else LogCorruptError
         return kind(self._storage.topic_partition, self._storage.directory, Offset(offset), reason)
 
     def check_outcomes(self, records: Buffer) -> None:
-        """For read_committed.
+        """Checks that these records can be served to a read_committed consumer.
 
         :raises LogCorruptError: it is unknown whether a transaction in `records` was aborted.
         """
@@ -155,22 +158,28 @@ class LogDamage:
         self.check_identity(segment)
         begin, first_offset = segment.anchor(offset)
         scan = self.scan(segment)
-        found: IntactBatch | None = None
+        intact_batch: IntactBatch | None = None
         ranges: list[DamagedRange] = []
         end = _ANYWHERE
         for item in scan.run(begin, first_offset):
             if isinstance(item, DamagedRange):
                 ranges.append(item)
             elif item.header.last_offset >= offset:
-                found = found or item
-                if item.position >= found.position + span_bytes:
+                intact_batch = intact_batch or item
+                if item.position >= intact_batch.position + span_bytes:
                     end = item.position + item.header.size_bytes
                     break
         if ranges or segment.damage:
             # A range without bytes lies between two batches, so its offsets must decide.
-            before = [each for each in segment.damage if each.end_position <= begin and each.end_offset <= first_offset]
-            self.record(segment, [*before, *ranges, *(each for each in segment.damage if each.position >= end)])
-        return found
+            before = [
+                damaged
+                for damaged in segment.damage
+                if damaged.end_position <= begin and damaged.end_offset <= first_offset
+            ]
+            self.record(
+                segment, [*before, *ranges, *(damaged for damaged in segment.damage if damaged.position >= end)]
+            )
+        return intact_batch
 
     def check_identity(self, segment: Segment) -> None:
         """Notices a file that was copied over that of the segment, and sets it aside; and one that has taken the name
@@ -181,14 +190,14 @@ class LogDamage:
         if segment.has_lost_name():
             if not _begins_as_another(segment):
                 # A repair writes the file again in any case. Until then, the name may hold a copy that was put back.
-                if not any(each.segment == segment.base_offset for each in self.ranges):
+                if not any(damaged.segment == segment.base_offset for damaged in self.ranges):
                     self.file_differs(segment)
                 return
             segment.drop_file()
         status = self._storage.file_system.status(segment.path)
         if status is not None and (kept := self._valid_bytes(segment, status.size)) < status.size:
             set_file_aside(self._storage, segment, self._state.topic_id, kept)
-            self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
+            self.record(segment, [scanned for scanned in self.scan(segment).run() if isinstance(scanned, DamagedRange)])
 
     def _valid_bytes(self, segment: Segment, size: int) -> int:
         """Returns how much of the file, which has `size` bytes now, may stay in the log."""
@@ -218,7 +227,7 @@ class LogDamage:
         return False
 
     def is_in_doubt(self, segment: Segment) -> bool:
-        """True if what was just read may have come from another file. `examine` decides.
+        """Returns True if what was just read may have come from another file. `examine` decides.
 
         :raises OSError: the disk failed.
         """
@@ -245,20 +254,21 @@ class LogDamage:
 
     def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
         """Sets the ranges of a segment."""
-        known, start = set(segment.damage), self._bounds()[0]
+        known = set(segment.damage)
+        start = self._bounds()[0]
         segment.damage = tuple(ranges)
         self.any = self.any or bool(segment.damage)
-        changed = (each for each in segment.damage if each not in known and _is_visible(each, start))
-        new = [each for each in changed if not any(_covers(old, each) for old in known)]
-        for each in new:
+        changed = (damaged for damaged in segment.damage if damaged not in known and _is_visible(damaged, start))
+        new = [damaged for damaged in changed if not any(_covers(old, damaged) for old in known)]
+        for damaged in new:
             logger.error(
                 "log_damaged partition=%s path=%s first_offset=%d end_offset=%d position=%d reason=%s",
                 self._storage.topic_partition,
                 segment.path,
-                each.first_offset,
-                each.end_offset,
-                each.position,
-                each.reason,
+                damaged.first_offset,
+                damaged.end_offset,
+                damaged.position,
+                damaged.reason,
             )
         self.save_if_possible()
         if new and self.on_found is not None:
@@ -289,16 +299,16 @@ class LogDamage:
                 self.on_found()
 
     def truncated_to(self, end_offset: int) -> None:
-        """Call this when the log was cut."""
+        """Shortens the damaged ranges after the log was truncated."""
         if self.any:
             segment = self._segments.active
             segment.damage = tuple(
-                replace(each, end_offset=min(each.end_offset, end_offset)) for each in segment.damage
+                replace(damaged, end_offset=min(damaged.end_offset, end_offset)) for damaged in segment.damage
             )
             self.save_if_possible()
 
     def missed_by_replay(self, suspect: DamagedRange, begin: int) -> None:
-        """Call this when the producers' state, which is replayed from `begin` on, lacks these batches.
+        """Notes that the producers' state, which is replayed from `begin` on, lacks these batches.
 
         :raises OSError: the disk failed.
         """
@@ -308,15 +318,17 @@ class LogDamage:
             self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
 
     def check_rebuilt_aborts(self, snapshot_before: Callable[[int], int], base_offset: int) -> LogCorruptError | None:
-        """An index of aborted transactions is rebuilt from the headers since the last snapshot. This checks those
-        batches, and returns an error if any is damaged.
+        """Checks the source of a rebuilt index.
+
+        An index of aborted transactions is rebuilt from the headers since the last snapshot. This checks those batches,
+        and returns an error if any is damaged.
         """
         first = snapshot_before(base_offset)
         for segment in self._segments.from_offset(first):
             if segment.base_offset <= base_offset:
                 self.examine(segment.base_offset, segment.size)
         end = self.end_of(self._segments.containing(base_offset))
-        if not any(first < each.end_offset and each.first_offset < end for each in self.ranges):
+        if not any(first < damaged.end_offset and damaged.first_offset < end for damaged in self.ranges):
             return None
         self.lose_state(aborts=(base_offset, end))
         self.save_if_possible()
@@ -329,19 +341,19 @@ class LogDamage:
 
     # -- the file
 
-    def load(self, found: FoundDamage) -> None:
+    def load(self, findings: FoundDamage) -> None:
         """Takes over what the loader has found, and what the last process knew.
 
         :raises OSError: the disk failed.
         """
-        if found.has_file and self._storage.file_system.status(self._path) is not None:
+        if findings.has_file and self._storage.file_system.status(self._path) is not None:
             self._read()
-        self.lose_state(found.producers_unknown_from, found.aborts_unknown)
-        for each in found.ranges:
-            segment = self._segments.containing(each.segment)
+        self.lose_state(findings.producers_unknown_from, findings.aborts_unknown)
+        for damaged in findings.ranges:
+            segment = self._segments.containing(damaged.segment)
             segment.lacks_timestamps = True
-            others = [old for old in segment.damage if not _overlap(old, each)]
-            self.record(segment, sorted([*others, each], key=lambda damaged: damaged.first_offset))
+            others = [old for old in segment.damage if not _overlap(old, damaged)]
+            self.record(segment, sorted([*others, damaged], key=lambda damaged: damaged.first_offset))
         self.save_if_possible()
 
     @property
@@ -375,7 +387,7 @@ class LogDamage:
         :raises OSError: the disk failed.
         """
         self.any = self.any and (
-            self.lacks_state or bool(self.differing) or any(each.damage for each in self._segments)
+            self.lacks_state or bool(self.differing) or any(segment.damage for segment in self._segments)
         )
         data = b""
         if self.ranges or self.lacks_state:
@@ -383,7 +395,8 @@ class LogDamage:
             numbers = [producers, *(self.aborts_unknown or (_NONE, _NONE))]
             ranges = self.ranges[:_REMEMBERED_MAX]
             numbers += [
-                ~(each.end_offset - 1) if self.hides_timestamps(each) else each.end_offset - 1 for each in ranges
+                ~(damaged.end_offset - 1) if self.hides_timestamps(damaged) else damaged.end_offset - 1
+                for damaged in ranges
             ]
             data = struct.pack(f">{len(numbers)}q", *numbers)
             data = struct.pack(">q", crc32c(data)) + data
@@ -398,7 +411,7 @@ class LogDamage:
         self._saved = data
 
     def save_if_possible(self) -> None:
-        """Like `save`, but a failure is only logged; the next change tries again."""
+        """Saves like `save`, but only logs a failure; the next change tries again."""
         try:
             self.save()
         except OSError as error:
@@ -413,9 +426,9 @@ def _is_visible(damaged: DamagedRange, log_start_offset: int) -> bool:
     return damaged.end_offset > max(damaged.first_offset, log_start_offset)
 
 
-def _covers(one: DamagedRange, other: DamagedRange) -> bool:
-    return one.first_offset <= other.first_offset and other.end_offset <= one.end_offset
+def _covers(outer: DamagedRange, other: DamagedRange) -> bool:
+    return outer.first_offset <= other.first_offset and other.end_offset <= outer.end_offset
 
 
-def _overlap(one: DamagedRange, other: DamagedRange) -> bool:
-    return one.first_offset < other.end_offset and other.first_offset < one.end_offset
+def _overlap(damaged: DamagedRange, other: DamagedRange) -> bool:
+    return damaged.first_offset < other.end_offset and other.first_offset < damaged.end_offset

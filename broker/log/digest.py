@@ -78,7 +78,10 @@ class LogDigest:
         )
 
     def _is_in_log(self) -> bool:
-        """While other tasks ran, retention may have passed the position, or the replica may have been removed."""
+        """Returns True if the log still has the next offset.
+
+        While other tasks ran, retention may have passed the position, or the replica may have been removed.
+        """
         log = self._log
         return not log.closed and log.log_start_offset <= self._response.next_offset < log.log_end_offset
 
@@ -90,8 +93,8 @@ class LogDigest:
             response.next_offset = self._end
         self._log.damage.check_outcomes(data)
         # Looked up before other tasks run: compaction forgets an aborted transaction when it removes its records.
-        found = [(position, header, self._is_aborted(header)) for position, header in batches(data)]
-        for position, header, is_aborted in found:
+        located_batches = [(position, header, self._is_aborted(header)) for position, header in batches(data)]
+        for position, header, is_aborted in located_batches:
             response.read_bytes += header.size_bytes
             if self._request.by_record:
                 await self._add_records(data[position : position + header.size_bytes], header, is_aborted)
@@ -102,7 +105,10 @@ class LogDigest:
         await self._time_slice.pause()
 
     def _check_file(self, offset: int) -> None:
-        """A read trusts the open file, but a restart finds the one that has its name."""
+        """Checks that the segment's file was not deleted or replaced.
+
+        A read trusts the open file, but a restart finds the one that has its name.
+        """
         try:
             self._log.damage.check_identity(self._log.segments.containing(offset))
         except OSError as error:
@@ -114,7 +120,7 @@ class LogDigest:
         if not self._request.by_record and header.last_offset >= self._request.stable_offset:
             return False
         aborted = self._log.aborted_transactions(Offset(header.base_offset), Offset(header.next_offset))
-        return any(each.producer_id == header.producer_id for each in aborted)
+        return any(transaction.producer_id == header.producer_id for transaction in aborted)
 
     def _add_batch(self, header: RecordBatchHeader, is_aborted: bool) -> None:
         if header.last_offset < self._end:
@@ -153,7 +159,7 @@ class LogDigest:
 def _record_entries(
     records: bytes, header: RecordBatchHeader, is_aborted: bool, first_offset: int, end_offset: int
 ) -> Iterator[_Entry]:
-    """The entries of those records of a batch that are in the range.
+    """Returns the entries of those records of a batch that are in the range.
 
     :raises CorruptRecordError: see `scan_records`.
     """

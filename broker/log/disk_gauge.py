@@ -89,7 +89,7 @@ class DiskGauge:
         self.copy_floor = _NOTHING if self.refuses_copies else reserve // 2
 
     def ran_out(self, now_ms: int) -> None:
-        """A write has failed because there was no space for it."""
+        """Notes that a write has failed because there was no space for it."""
         if self.is_exhausted:
             return
         # If a hold has just ended, the system reports space that this process does not get.
@@ -101,7 +101,9 @@ class DiskGauge:
         self.client_floor = self.copy_floor = _NOTHING
 
     def check(self, *, is_copy: bool, is_own_state: bool) -> None:
-        """Call this before an append that would leave less free space than `client_floor`, or than `copy_floor` for a
+        """Decides whether a batch may be written to a disk that is nearly full.
+
+        Call this before an append that would leave less free space than `client_floor`, or than `copy_floor` for a
         copy. Coordinators' state may use the reserve.
 
         :raises DiskFullError: there is no space for the batch
@@ -117,7 +119,7 @@ class DiskGauge:
         raise self.refusal()
 
     def refusal(self) -> DiskFullError:
-        """The error for a batch that is not written; it is counted."""
+        """Returns the error for a batch that is not written; it is counted."""
         self.refused += 1
         if self.space is None:
             return DiskFullError("the broker's disk is full")
@@ -128,7 +130,7 @@ class DiskGauge:
         )
 
     def report(self, broker_id: int) -> BrokerDisk | None:
-        """What the controllers are told; None if it is unknown."""
+        """Returns what the controllers are told; None if it is unknown."""
         if self.space is None and not self.is_full:
             return None
         total, free = (-1, -1) if self.space is None else self.space

@@ -104,7 +104,8 @@ class EpochCache:
 
     def between(self, start_offset: int, end_offset: int) -> tuple[EpochEntry, ...]:
         """Returns the epochs of these offsets. The first entry begins at `start_offset` at the earliest."""
-        first, last = max(bisect_right(self._starts, start_offset) - 1, 0), bisect_left(self._starts, end_offset)
+        first = max(bisect_right(self._starts, start_offset) - 1, 0)
+        last = bisect_left(self._starts, end_offset)
         if start_offset >= end_offset:
             return ()
         return tuple(

@@ -61,7 +61,10 @@ class DiskFullError(KafkaStorageError):
 
 
 def lacks_descriptors(error: Exception) -> bool:
-    """True if it says so. It comes from the opening of a file, never from a write or a sync."""
+    """Returns True if the error says that no file descriptor is left.
+
+    It comes from the opening of a file, never from a write or a sync.
+    """
     return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
 
 

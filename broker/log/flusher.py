@@ -88,7 +88,10 @@ class Flusher:
         self._sync_if_present(LEADER_EPOCH_CHECKPOINT)
 
     def _sync_if_present(self, name: str) -> None:
-        """The scrub or the next start rebuilds a small file that somebody has deleted (rule 40)."""
+        """Syncs a file, unless it is missing.
+
+        The scrub or the next start rebuilds a small file that somebody has deleted (rule 40).
+        """
         with suppress(FileNotFoundError):
             sync_file(self._file_system, f"{self._storage.directory}/{name}")
 
@@ -108,7 +111,7 @@ class Flusher:
         return take_back
 
     def _unsynced(self) -> list[Segment]:
-        """The segments from the recovery point on, and a truncated one that ends right there."""
+        """Returns the segments from the recovery point on, and a truncated one that ends right there."""
         first = self.recovery_point - 1 if self.truncation_pending else self.recovery_point
         return self._segments.from_offset(first)
 
@@ -233,7 +236,7 @@ class Flusher:
                 raise
 
     def flush_now(self, target: Offset) -> None:
-        """Like `flush`, but blocks, and writes all indexes that the disk has space for. For closing the log.
+        """Flushes like `flush`, but blocks, and writes all indexes that the disk has space for. For closing the log.
 
         :raises OSError: the disk failed.
         """

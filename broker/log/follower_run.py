@@ -28,7 +28,10 @@ def checked_headers(records: bytes | memoryview, end: LogEnd, *, gaps: bool) -> 
     :raises CorruptRecordError: a batch fails its checks, or the batches do not continue the log.
     """
     headers: list[RecordBatchHeader] = []
-    position, expected, epoch, has_gap = 0, end.offset, end.epoch, False
+    position = 0
+    expected = end.offset
+    epoch = end.epoch
+    has_gap = False
     while position < len(records):
         header = check_batch(records, position)
         base_offset = header.base_offset

@@ -65,7 +65,8 @@ class LeaderEpochs:
         self._cache.clear()
         for entry in entries:
             self._cache.assign(*entry)
-        self._is_owed, self.latest = True, None
+        self._is_owed = True
+        self.latest = None
         self._write(sync=True)
         self.latest = self._cache.latest_epoch
 
@@ -109,7 +110,10 @@ class LeaderEpochs:
             self.latest = None
 
     def _overwrite(self) -> bool:
-        """The quick way to add an epoch. Returns False if the checkpoint must be replaced instead."""
+        """Adds an epoch quickly, by overwriting the checkpoint.
+
+        Returns False if the checkpoint must be replaced instead.
+        """
         try:
             if not overwrite_epochs(self._storage.file_system, self._path, self._cache.entries):
                 return False

@@ -47,7 +47,8 @@ class LogConfig:
         segment_bytes = topic_config.segment_bytes
         if topic_config.tiered and segment_bytes == SEGMENT_BYTES:
             segment_bytes = max(_TIERED_SEGMENT_BYTES, topic_config.batch_bytes_max)
-        kept_ms, kept_bytes = topic_config.kept_on_disk_ms, topic_config.kept_on_disk_bytes
+        kept_ms = topic_config.kept_on_disk_ms
+        kept_bytes = topic_config.kept_on_disk_bytes
         drops = deleted or topic_config.tiered  # without a cleanup policy, the bucket keeps everything
         return cls(
             segment_bytes=segment_bytes,
@@ -70,7 +71,7 @@ class LogConfig:
 
     @classmethod
     def of_both_tiers(cls, topic_config: TopicConfig) -> LogConfig:
-        """The same with the retentions of the whole partition, instead of those of the disk."""
+        """Returns a copy with the retentions of the whole partition, instead of those of the disk."""
         return cls.from_topic_config(replace(topic_config, remote_storage_enable=False))
 
 

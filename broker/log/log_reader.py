@@ -69,7 +69,7 @@ class LogReader:
         self._indexed: dict[Segment, bool] = {}
 
     def forget_positions(self) -> None:
-        """Call this when segments are truncated or removed."""
+        """Forgets where earlier reads have ended. Call this when segments are truncated or removed."""
         self._hints.clear()
         self._last_read = (-1, None)
 
@@ -83,7 +83,7 @@ class LogReader:
         log_end_offset: int,
         large_bytes_max: int | None = None,
     ) -> Buffer:
-        """See `PartitionLog.view`; `offset` is in the log and below `end_offset`.
+        """Reads batches for `PartitionLog.view`; `offset` is in the log and below `end_offset`.
 
         :raises OSError: the disk failed.
         """
@@ -119,7 +119,10 @@ class LogReader:
         large_bytes_max: int | None,
         is_examined: bool,
     ) -> Buffer:
-        """:raises DamagedBatchError: something does not fit."""
+        """Makes one attempt to read batches.
+
+        :raises DamagedBatchError: something does not fit.
+        """
         hint = self._hints.pop(offset, None)
         if hint is not None:
             self._last_read = (offset, hint)
@@ -150,7 +153,8 @@ class LogReader:
 
         trimmed = trim()
         while not trimmed.end and trimmed.bytes_missing and min_one_batch:
-            size, size_before = len(data) + trimmed.bytes_missing, len(data)
+            size = len(data) + trimmed.bytes_missing
+            size_before = len(data)
             if size > USUAL_BATCH_BYTES_MAX:
                 if not is_examined and not self._has_plausible_length(segment, position, data):
                     raise DamagedBatchError("its length is unusual")
@@ -175,7 +179,7 @@ class LogReader:
         return _part(data, trimmed.start, trimmed.end)
 
     def _has_plausible_length(self, segment: Segment, position: int, beginning: bytes) -> bool:
-        """True if the segment ends, or the next batch begins, where the header at `position` says."""
+        """Returns True if the segment ends, or the next batch begins, where the header at `position` says."""
         header = parse_header(beginning)
         end = position + header.size_bytes
         if header.size_bytes > RECORD_BATCH_BYTES_MAX:
@@ -188,7 +192,10 @@ class LogReader:
         return following.magic == MAGIC_V2 and (gap == 0 or (gap > 0 and self._state.has_gaps))
 
     def _has_doubtful_offsets(self, segment: Segment, position: int, data: bytes, trimmed: Trimmed) -> bool:
-        """In a compacted log, only the index and the next batch show that a base offset is too high."""
+        """Returns True if a base offset may be wrong.
+
+        In a compacted log, only the index and the next batch show that a base offset is too high.
+        """
         end = position + trimmed.end
         if trimmed.end == trimmed.start:
             return False
@@ -224,10 +231,10 @@ class LogReader:
         """
         for segment in self._segments.from_offset(offset):
             offset = max(offset, segment.base_offset)
-            found = self._locate_in(segment, offset)
+            location = self._locate_in(segment, offset)
             self._refuse_if_damaged(offset)
-            if found is not None:
-                return segment, *found
+            if location is not None:
+                return segment, *location
         raise KafkaStorageError(f"{self._topic_partition}: there is no batch at offset {offset}")
 
     def locate_cut(self, offset: int) -> tuple[Segment, int, int]:
@@ -249,13 +256,17 @@ class LogReader:
         return segment, intact.position, intact.header.base_offset
 
     def _locate_in(self, segment: Segment, offset: int) -> tuple[int, int] | None:
-        """The result means nothing if `offset` is in a damaged range afterwards."""
+        """Finds the batch for an offset in one segment.
+
+        The result means nothing if `offset` is in a damaged range afterwards.
+        """
         self._use_indexes(segment)
-        span_bytes, index_error = 0, ""
+        span_bytes = 0
+        index_error = ""
         try:
-            found = segment.locate(offset, self._state.has_gaps)
-            if found is not None and found[1] <= offset:
-                return found
+            location = segment.locate(offset, self._state.has_gaps)
+            if location is not None and location[1] <= offset:
+                return location
         except CorruptFileError as error:
             index_error = "" if isinstance(error, DamagedBatchError) else str(error)
         except OSError as error:
@@ -294,7 +305,7 @@ class LogReader:
             self._storage.note_rebuilt(reason)
 
     def is_reading(self, segment: Segment) -> bool:
-        """True if a reader has used this segment lately."""
+        """Returns True if a reader has used this segment lately."""
         return segment in self._indexed or any(hinted is segment for hinted, _ in self._hints.values())
 
     def _use_indexes(self, segment: Segment) -> None:
@@ -332,12 +343,15 @@ class LogReader:
 
         `find_first` searches batches that may hold it. Its errors are passed on.
         """
-        found = self._search(timestamp_ms, start, end, find_first)
-        self._refuse_if_hidden_below(end if found is None else found[1], start)
-        return found
+        timed_offset = self._search(timestamp_ms, start, end, find_first)
+        self._refuse_if_hidden_below(end if timed_offset is None else timed_offset[1], start)
+        return timed_offset
 
     def _refuse_if_hidden_below(self, offset: int, start: int) -> None:
-        """A range with unknown timestamps may hold a better answer."""
+        """Refuses a search by time if damage hides timestamps below this offset.
+
+        A range with unknown timestamps may hold a better answer.
+        """
         for damaged in self._damage.ranges:
             if damaged.first_offset < offset and self._damage.hides_timestamps(damaged):
                 raise self._damage.error(damaged, max(damaged.first_offset, start))
@@ -360,26 +374,26 @@ class LogReader:
                 header = item.header
                 if header.newest_timestamp >= timestamp_ms and header.last_offset >= start:
                     offset = max(header.base_offset, start)
-                    found = find_first(header, partial(self._read_one, offset, end), timestamp_ms, start)
-                    if found is not None:
-                        return found[0], Offset(found[1])
+                    timed_offset = find_first(header, partial(self._read_one, offset, end), timestamp_ms, start)
+                    if timed_offset is not None:
+                        return timed_offset[0], Offset(timed_offset[1])
         return None
 
     def newest_record(self, start: Offset, end: Offset, find_first: FindFirst) -> tuple[int, Offset] | None:
         """Returns (timestamp, offset) of the newest record from `start` on; None if no record has a timestamp."""
         newest = max(segment.largest[0] for segment in self._segments)
-        found = None if newest < 0 else self.offset_for_timestamp(newest, start, end, find_first)
-        if found is None and newest >= 0:  # it lies below the log start
+        timed_offset = None if newest < 0 else self.offset_for_timestamp(newest, start, end, find_first)
+        if timed_offset is None and newest >= 0:  # it lies below the log start
             newest = self.newest_batch_from(start)
-            found = self.offset_for_timestamp(max(newest, 0), start, end, find_first)
+            timed_offset = self.offset_for_timestamp(max(newest, 0), start, end, find_first)
             # If the log starts within a batch, the remaining records of that batch may be newer still.
-            while found is not None:
-                newer = self.offset_for_timestamp(found[0] + 1, start, end, find_first)
+            while timed_offset is not None:
+                newer = self.offset_for_timestamp(timed_offset[0] + 1, start, end, find_first)
                 if newer is None:
                     break
-                found = newer
+                timed_offset = newer
         self._refuse_if_hidden_below(end, start)
-        return found
+        return timed_offset
 
     def _read_one(self, offset: int, end_offset: int) -> bytes:
         return bytes(self.read(offset, 0, end_offset, True, log_end_offset=end_offset))

@@ -104,8 +104,10 @@ class LogRepair:
             raise log.storage.error(f"{segment.path} cannot be written again", error) from error
 
     async def restore_open_files(self, now_ms: int) -> None:
-        """Call this before the log is closed: a file that was deleted while it is open may be the only copy. A failure
-        is only logged, because the next start notices what is missing.
+        """Restores segment files that were deleted or replaced while they were open.
+
+        Call this before the log is closed: a file that was deleted while it is open may be the only copy. A failure is
+        only logged, because the next start notices what is missing.
         """
         log = self._log
         for segment in tuple(log.segments):
@@ -122,7 +124,8 @@ class LogRepair:
         """Lets a log start at an earlier offset, because it has lost its first records and not deleted them (rule 36).
         They become a damaged range. Blocks.
         """
-        log, storage = self._log, self._log.storage
+        log = self._log
+        storage = self._log.storage
         base_offset = log.segments.base_offset
         try:
             if offset < base_offset:
@@ -156,7 +159,7 @@ class LogRepair:
         return True
 
     def _set_other_file_aside(self, segment: Segment) -> None:
-        """The file that has taken the segment's name may be the only copy of something else."""
+        """Sets aside the file that has taken the segment's name: it may be the only copy of something else."""
         storage = self._log.storage
         if (status := storage.file_system.status(segment.path)) is not None and status.size:
             set_file_aside(storage, segment, self._log.topic_id, 0)
@@ -167,7 +170,10 @@ class LogRepair:
             self._log.begin_segment(self._log.log_end_offset, now_ms)
 
     def _closed(self, piece: Piece) -> Piece:
-        """A segment shows where it ends by its last batch, which a peer with other segments may have removed."""
+        """Returns the piece with a batch at its end, which is an empty one if necessary.
+
+        A segment shows where it ends by its last batch, which a peer with other segments may have removed.
+        """
         end = piece.next_offset
         if any(header.next_offset == end for _, header in batches(piece.records)):
             return piece
@@ -176,7 +182,10 @@ class LogRepair:
         return piece._replace(records=piece.records + filler(end - 1, end, max(epochs)))
 
     def _opened(self, piece: Piece) -> Piece:
-        """The hole below the log start ends at the next batch. So there must be one, even if the peer has a gap."""
+        """Returns the piece with a batch at its start, which is an empty one if necessary.
+
+        The hole below the log start ends at the next batch. So there must be one, even if the peer has a gap.
+        """
         first = piece.first_offset
         header = next((header for _, header in batches(piece.records)), None)
         if header is not None and header.base_offset == first:
@@ -187,7 +196,8 @@ class LogRepair:
 
     def _prepare(self, damaged: DamagedRange, piece: Piece) -> None:
         """Writes what a restart must know before it sees the batches."""
-        log, peer = self._log, piece.peer
+        log = self._log
+        peer = piece.peer
         log.truncations += 1
         self._reader.forget_positions()
         log.segments.containing(damaged.segment).remove_summary()
@@ -217,7 +227,8 @@ class LogRepair:
 
     def _overwrite(self, segment: Segment, damaged: DamagedRange, piece: Piece) -> bool:
         """Returns False if the piece does not fit, or the disk does not take it there."""
-        size, room = len(piece.records), damaged.end_position - damaged.position
+        size = len(piece.records)
+        room = damaged.end_position - damaged.position
         # Replicas that were never compacted have the same bytes, so a part of the range has its old place too.
         is_part = piece.next_offset < damaged.end_offset
         fits = size < room and not self._log.state.has_gaps if is_part else size == room
@@ -234,7 +245,7 @@ class LogRepair:
                 raise
             return False
         rest = replace(damaged, first_offset=piece.next_offset, position=damaged.position + size)
-        ranges = [rest if each == damaged else each for each in segment.damage if each != damaged or is_part]
+        ranges = [rest if other == damaged else other for other in segment.damage if other != damaged or is_part]
         self._log.damage.record(segment, ranges)
         segment.forget_first_timestamp()
         if not damaged.position:
@@ -245,8 +256,9 @@ class LogRepair:
 
     def _append(self, segment: Segment, damaged: DamagedRange, piece: Piece, now_ms: int) -> Segment:
         """Returns the segment that has got the piece."""
-        log, size = self._log, len(piece.records)
-        others = [each for each in segment.damage if each != damaged]
+        log = self._log
+        size = len(piece.records)
+        others = [other for other in segment.damage if other != damaged]
         if not damaged.position:
             segment.create()
             segment.size = 0
@@ -258,7 +270,8 @@ class LogRepair:
         is_full = segment.size > 0 and segment.size + size > log.config.segment_bytes
         is_far = piece.next_offset - 1 - segment.base_offset > RELATIVE_OFFSET_MAX
         if is_full or (is_far and piece.first_offset > segment.base_offset) or piece.first_offset < segment.base_offset:
-            segment, others = self._begin_segment(segment, missing, piece.first_offset, now_ms), []
+            segment = self._begin_segment(segment, missing, piece.first_offset, now_ms)
+            others = []
         try:
             segment.append(piece.records, size)
         except OSError:
@@ -278,7 +291,8 @@ class LogRepair:
 
     def _begin_segment(self, previous: Segment, missing: DamagedRange, base_offset: int, now_ms: int) -> Segment:
         """Moves the range at the end of `previous` to a new, empty segment."""
-        log, storage = self._log, self._log.storage
+        log = self._log
+        storage = self._log.storage
         if log.aborted:  # the markers of the range may be in the index of the previous segment
             log.damage.lose_state(aborts=(previous.base_offset, missing.end_offset))
             log.damage.save()
@@ -292,16 +306,19 @@ class LogRepair:
         else:
             segment.create()
             log.segments.insert(segment)
-            previous.damage = tuple(each for each in previous.damage if each != missing)
+            previous.damage = tuple(damaged for damaged in previous.damage if damaged != missing)
         segment.damage = (DamagedRange(base_offset, missing.end_offset, base_offset, 0, 0, missing.reason),)
         return segment
 
     async def _copy(self, old: Segment, patch: Patch, now_ms: int) -> bool:
-        log, storage = self._log, self._log.storage
-        file_system, truncations = storage.file_system, log.truncations
+        log = self._log
+        storage = self._log.storage
+        file_system = storage.file_system
+        truncations = log.truncations
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         new = Segment(file_system, pool, storage.directory, old.base_offset, log.config, now_ms, suffix=COPY_SUFFIX)
-        end_offset, gaps = log.damage.end_of(old), log.state.has_gaps
+        end_offset = log.damage.end_of(old)
+        gaps = log.state.has_gaps
         if not old.is_open and file_system.status(old.path) is None:
             old.create()
         source = old.pin()
@@ -328,7 +345,8 @@ class LogRepair:
         return True
 
     async def _switch(self, old: Segment, new: Segment, ranges: list[DamagedRange]) -> None:
-        log, file_system = self._log, self._log.storage.file_system
+        log = self._log
+        file_system = self._log.storage.file_system
         if old.has_lost_name():
             self._set_other_file_aside(old)
         # The system frees a file when its last descriptor is closed, which can take longer than the loop may wait.
@@ -370,16 +388,20 @@ class LogRepair:
 
     def state_span(self) -> tuple[int, int]:
         """Returns the offsets that `rebuild_state` reads. They must be intact."""
-        log, damage = self._log, self._log.damage
+        log = self._log
+        damage = self._log.damage
         first, end = damage.aborts_unknown or (log.log_end_offset, 0)
         if damage.producers_unknown_from is not None:
-            first, end = min(first, damage.producers_unknown_from), log.log_end_offset
+            first = min(first, damage.producers_unknown_from)
+            end = log.log_end_offset
         return self._snapshots.latest_up_to(log.segments.containing(first).base_offset), end
 
     async def rebuild_state(self) -> None:
         """Rebuilds the state of the producers and the aborted transactions, once no range is left."""
-        log, damage = self._log, self._log.damage
-        truncations, wanted = log.truncations, (damage.producers_unknown_from, damage.aborts_unknown)
+        log = self._log
+        damage = self._log.damage
+        truncations = log.truncations
+        wanted = (damage.producers_unknown_from, damage.aborts_unknown)
 
         def is_outdated() -> bool:
             changed = log.truncations != truncations or wanted != (damage.producers_unknown_from, damage.aborts_unknown)
@@ -415,4 +437,4 @@ def _placeholder_at(offset: int) -> bytes:
 
 
 def _ignore(*_: object) -> None:
-    """The aborted transactions are rebuilt segment by segment."""
+    """Does nothing, because the aborted transactions are rebuilt segment by segment."""

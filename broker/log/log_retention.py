@@ -64,7 +64,8 @@ def _keep_producers(log: PartitionLog, count: int) -> int:
     Clients still see the records of a tiered log's deleted segments, so their retries must be recognized (rule 17). A
     segment whose snapshot a power cut has torn therefore stays until the next one is due.
     """
-    snapshots, ends = log.internals.snapshots, log.segments.ends(log.log_end_offset)
+    snapshots = log.internals.snapshots
+    ends = log.segments.ends(log.log_end_offset)
     while count and not snapshots.verify(ends[count - 1]):
         count -= 1
     if count:
@@ -76,7 +77,8 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
     """Returns how many segments, from the front, are due. That may be all of them."""
     if not log.config.is_known:
         return 0
-    segments, ends = log.segments, log.segments.ends(log.log_end_offset)
+    segments = log.segments
+    ends = log.segments.ends(log.log_end_offset)
     if not log.applies_retention:
         count = bisect_right(ends, min(log.log_start_offset, high_watermark))
         return count - (count == len(segments) and not segments.active.size)
@@ -98,10 +100,11 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
 
 
 def _pass_segments(log: PartitionLog, count: int, now_ms: int | None) -> None:
-    end, bytes_max = log.segments.ends(log.log_end_offset)[count - 1], log.config.retention_bytes
+    end = log.segments.ends(log.log_end_offset)[count - 1]
+    bytes_max = log.config.retention_bytes
     if end > log.log_start_offset:
         is_for_size = (
-            bytes_max is not None and sum(each.size for each in islice(log.segments, count, None)) >= bytes_max
+            bytes_max is not None and sum(segment.size for segment in islice(log.segments, count, None)) >= bytes_max
         )
         log.state.due_ms = 0 if is_for_size or now_ms is None else max(log.state.due_ms, now_ms)
         log.advance_log_start_to(end)

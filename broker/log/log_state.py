@@ -59,7 +59,8 @@ class LogState:
         """Overwrites the file, or creates it. Does not wait for the disk."""
         file_system = self._storage.file_system
         if file_system.status(self.path) is None:
-            self._is_name_synced, needs_sync = False, True
+            self._is_name_synced = False
+            needs_sync = True
         descriptor = self._storage.pool.with_descriptor_retry(lambda: file_system.open(self.path, create=True))
         try:
             write_all(file_system, descriptor, stored.encode(), 0)
@@ -70,11 +71,13 @@ class LogState:
             self._changes += 1
 
     def _take(self, stored: StoredState) -> None:
-        self.stored, self.has_gaps = stored, stored.cleaned_by != NO_GAPS
+        self.stored = stored
+        self.has_gaps = stored.cleaned_by != NO_GAPS
 
     def sync(self, *, with_name: bool = True) -> None:
         """Returns once the file is on disk. It may be called in a thread."""
-        changes, storage = self._changes, self._storage
+        changes = self._changes
+        storage = self._storage
         if self._changes_synced < changes:
             sync_file(storage.file_system, self.path)
             self._changes_synced = changes
@@ -91,11 +94,14 @@ class LogState:
         except OSError:
             self._take(before)  # so that the caller's next attempt writes it again
             raise
-        self.durable_version, self._is_owed = stored.version, False
+        self.durable_version = stored.version
+        self._is_owed = False
 
     def store_if_space(self, stored: StoredState) -> None:
-        """Like `store`, but on a full disk the change stays in memory until `store_owed` succeeds. That happens on file
-        systems that never overwrite in place, and there a log must still be able to free space.
+        """Stores the state.
+
+        On a full disk, the change stays in memory until `store_owed` succeeds. That happens on file systems that never
+        overwrite in place, and there a log must still be able to free space.
         """
         try:
             self.store(stored)
@@ -148,8 +154,9 @@ class LogState:
         self.store_if_space(self.stored._replace(doubt=Doubt.OLD_SEGMENTS))
 
     def clear_doubt(self) -> None:
-        """Call this when the log was elected, or found to match its leader's. A failure is only logged, because the
-        worst result is another comparison after a restart.
+        """Clears the doubt about a log that was elected, or found to match its leader's.
+
+        A failure is only logged, because the worst result is another comparison after a restart.
         """
         if self.is_in_doubt:
             self._take(self.stored._replace(doubt=Doubt.NONE))
@@ -228,18 +235,20 @@ class LogState:
             self.store(self.stored._replace(removed_below=removed_below, copied_clean_below=copied_clean_below))
 
     def note_removed(self, below: int) -> None:
-        """Call this before tombstones or markers below this offset are removed."""
+        """Notes that tombstones or markers below this offset are removed. Call this before they are."""
         self.set_removal_marks(max(self.removed_below, below), self.copied_clean_below)
 
     def limit_removal_marks(self, offset: int) -> None:
-        """Call this when the offsets from `offset` on will be given to other records."""
+        """Lowers the removal marks to `offset`, because the offsets from there on will be given to other records."""
         self.set_removal_marks(min(self.removed_below, offset), min(self.copied_clean_below, offset))
 
     # -- truncation
 
     def set_truncation_pending(self, is_pending: bool) -> None:
-        """A truncation does not wait for the disk. If the process is killed before the next flush, this tells the next
-        one to sync it. A failure is only logged, because it matters only if a kill and a power cut follow soon.
+        """Notes whether a truncation has yet to be synced.
+
+        A truncation does not wait for the disk. If the process is killed before the next flush, this tells the next one
+        to sync it. A failure is only logged, because it matters only if a kill and a power cut follow soon.
         """
         if is_pending != self.stored.truncation_pending and not self._storage.closed:
             try:

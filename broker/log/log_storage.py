@@ -56,8 +56,9 @@ class LogStorage:
         """Call this on the event loop when a file of the log was not found; see `LostFiles.notice`."""
 
     def has_lost_folder(self) -> bool:
-        """True if somebody has deleted the log's folder. False if the data folder is gone too, because that may be a
-        disk that is no longer mounted.
+        """Returns True if somebody has deleted the log's folder.
+
+        False if the data folder is gone too, because that may be a disk that is no longer mounted.
         """
         file_system = self.file_system
         is_gone = not self.is_offline and not file_system.is_folder(self.directory)
@@ -75,12 +76,13 @@ class LogStorage:
         self.rebuilt.note(self.topic_partition, damage, source)
 
     def failed(self) -> KafkaStorageError:
-        """The error for callers of a log that has failed."""
+        """Returns the error for callers of a log that has failed."""
         return KafkaStorageError(f"{self.topic_partition}: {self.failure}")
 
     def error(self, what: str, error: Exception) -> KafkaStorageError:
-        """`error` as callers of the log expect it. For the next attempt, it frees descriptors if they ran out, and has
-        lost files repaired.
+        """Returns `error` as callers of the log expect it.
+
+        For the next attempt, it frees descriptors if they ran out, and has lost files repaired.
         """
         if isinstance(error, FileNotFoundError):
             self.on_not_found()
@@ -92,7 +94,9 @@ class LogStorage:
         return KafkaStorageError(f"{self.topic_partition}: {what}: {error}")
 
     def check_descriptors(self, path: str) -> None:
-        """To be called before a change of several files, which must not stop half-way; `path` is any file of the log.
+        """Checks that descriptors are left for a change of several files, which must not stop half-way.
+
+        `path` is any file of the log.
 
         :raises DescriptorsExhaustedError: too few descriptors are left.
         """

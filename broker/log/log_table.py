@@ -43,7 +43,7 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         return self._logs.items()
 
     def key_of(self, topic_partition: TopicPartition) -> TopicIdPartition | None:
-        """The key of the log with this name, if there is one."""
+        """Returns the key of the log with this name, if there is one."""
         return self._keys.get(topic_partition)
 
     def add(self, log: PartitionLog) -> None:
@@ -60,8 +60,9 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         return log
 
     def high_watermark(self, key: TopicIdPartition) -> Offset:
-        """The replica manager's high watermark or, until it knows the partition, the last checkpoint's. Always within
-        the log.
+        """Returns the replica manager's high watermark or, until it knows the partition, the last checkpoint's.
+
+        Always within the log.
         """
         log = self._logs[key]
         known = None if self.high_watermark_of is None else self.high_watermark_of(key)

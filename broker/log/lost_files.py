@@ -66,8 +66,9 @@ class LostFiles:
         return True
 
     def is_put_back(self, segment: Segment, *, gaps: bool) -> bool:
-        """True if the open file of this segment is damaged, and an intact copy has taken its name. `gaps`: the log was
-        compacted. Reads the copy; while nothing changes the log, it may be called in a thread.
+        """Returns True if the open file of this segment is damaged, and an intact copy has taken its name.
+
+        `gaps`: the log was compacted. Reads the copy; while nothing changes the log, it may be called in a thread.
 
         :raises OSError: the disk failed.
         """
@@ -84,12 +85,15 @@ class LostFiles:
                 gaps=gaps,
             )
             begins_alike = not segment.first_batch or scan.read(0, HEADER_SIZE) == segment.first_batch
-            return begins_alike and all(isinstance(each, IntactBatch) for each in scan.run())
+            return begins_alike and all(isinstance(scanned, IntactBatch) for scanned in scan.run())
         finally:
             file_system.close(descriptor)
 
     def notice(self) -> None:
-        """Call this when a file was not found. A failure is only logged, because the scrub looks again."""
+        """Checks the log's folder and files after a file was not found.
+
+        A failure is only logged, because the scrub looks again.
+        """
         try:
             if not self._storage.closed and not self.restore_folder():
                 self.check()

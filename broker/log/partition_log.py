@@ -79,7 +79,8 @@ class PartitionLog:
     """The log of one replica on this broker."""
 
     def __init__(self, storage: LogStorage, config: LogConfig, parts: LogParts) -> None:
-        segments, state = parts.segments, parts.state
+        segments = parts.segments
+        state = parts.state
         self.storage = storage
         self.topic_partition = storage.topic_partition
         self.topic_id = state.topic_id
@@ -218,7 +219,8 @@ class PartitionLog:
                 duplicate = self.producer_states.check(header, leader_epoch == self.first_leader_epoch)
             if duplicate is not None:
                 append_time = duplicate.timestamp_ms if log_append_time else None
-                first, last = Offset(duplicate.first_offset), Offset(duplicate.last_offset)
+                first = Offset(duplicate.first_offset)
+                last = Offset(duplicate.last_offset)
                 return AppendedBatch(first, last, True, append_time)
         size = len(batch)
         if size > self.config.segment_bytes and not is_marker:  # without its marker, a transaction never ends
@@ -330,14 +332,16 @@ class PartitionLog:
                     cleaned_by_epoch = LeaderEpoch(last.partition_leader_epoch)
                 self.compaction.will_be_cleaned_by(Offset(max(cleaned_by, last.next_offset)), cleaned_by_epoch)
             for header in headers:
-                size, pending = header.size_bytes, end - begin
+                size = header.size_bytes
+                pending = end - begin
                 segment = self.segments.active
                 new_epoch = header.partition_leader_epoch != self._epochs.latest
                 if new_epoch or segment.must_roll(
                     size, header.max_timestamp, header.last_offset, now_ms, self.config, pending=pending
                 ):
                     self._append_run(view[begin:end], run)
-                    begin, run = end, []
+                    begin = end
+                    run = []
                     if new_epoch:
                         self._epochs.assign(LeaderEpoch(header.partition_leader_epoch), self.log_end_offset)
                     if segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, self.config):
@@ -384,7 +388,7 @@ class PartitionLog:
             self._want_flush()
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
-        """Rule 27: removes a half-written batch. The caller resigns as leader."""
+        """Removes a half-written batch (rule 27). The caller resigns as leader."""
         segment = self.segments.active
         logger.error("log_append_failed partition=%s path=%s error=%s", self.topic_partition, segment.path, error)
         if isinstance(error, CorruptFileError):
@@ -466,8 +470,8 @@ class PartitionLog:
 
     def read(self, offset: Offset, *, max_bytes: int, end_offset: Offset, min_one_batch: bool = True) -> bytes:
         """Returns a copy of what `view` returns, with the same errors."""
-        found = self.view(offset, max_bytes=max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
-        return found if type(found) is bytes else bytes(found)
+        records = self.view(offset, max_bytes=max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
+        return records if type(records) is bytes else bytes(records)
 
     def view(
         self,
@@ -564,7 +568,8 @@ class PartitionLog:
         if self.state.has_gaps and self.damage.at(base_offset - 1) is None:
             # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
-        synced_to, log_start_offset = self.flusher.recovery_point, self.log_start_offset
+        synced_to = self.flusher.recovery_point
+        log_start_offset = self.log_start_offset
         take_back = self.flusher.truncated_to(end_offset)
         if end_offset < max(synced_to, log_start_offset):
             # This must happen before the files change. A power cut may leave half of the change, and recovery does not
@@ -710,7 +715,8 @@ class PartitionLog:
 
         :raises KafkaStorageError: the disk failed.
         """
-        storage, stored = self.storage, self.state.stored
+        storage = self.storage
+        stored = self.state.stored
         doubt = max(stored.doubt, Doubt.PRESUMED_ID) if is_presumed else stored.doubt
         try:
             for segment in self.segments:  # with the old id, a start would take them for another topic's
@@ -749,7 +755,7 @@ class PartitionLog:
         return self.log_end_offset >= self._flush_at
 
     def owes_flush_of(self, offset: int) -> bool:
-        """Like `owes_flush`, for the record at `offset`."""
+        """Returns the same as `owes_flush`, but only for the record at `offset`."""
         return self.log_end_offset >= self._flush_at and self.flusher.recovery_point <= offset < self.log_end_offset
 
     def _next_flush_offset(self) -> int:

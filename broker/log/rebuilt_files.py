@@ -21,7 +21,10 @@ class RebuiltFiles:
         self._waiting: deque[tuple[TopicPartition | None, str]] = deque(maxlen=_WAITING_MAX)
 
     def note(self, topic_partition: TopicPartition | None, damage: object, source: str = "the batches") -> None:
-        """`damage` names the file and says what was wrong with it. None is for a file of the whole folder."""
+        """Notes that a file was rebuilt.
+
+        `damage` names the file and says what was wrong with it. None is for a file of the whole folder.
+        """
         logger.warning("file_rebuilt partition=%s source=%r error=%s", topic_partition, source, damage)
         self._waiting.append((topic_partition, f"{damage}. It was rebuilt from {source}."))
 

@@ -49,13 +49,17 @@ def checked_piece(
     :raises CorruptRecordError: a batch fails its checks, does not fit the range, or is from another history.
     """
     kept: list[bytes] = []
-    position, first, expected, is_compacted = 0, offset, offset, False
+    position = 0
+    first = offset
+    expected = offset
+    is_compacted = False
     lowest = epochs.epoch_for_offset(offset - 1) or 0
     while position < len(records) and expected < end_offset:
         header = check_batch(records, position)
         batch = records[position : position + header.size_bytes]
         position += header.size_bytes
-        base_offset, epoch = header.base_offset, header.partition_leader_epoch
+        base_offset = header.base_offset
+        epoch = header.partition_leader_epoch
         known = epochs.epoch_for_offset(max(base_offset, offset))
         if epoch < lowest or (epoch != known and not peer.shares_history):
             raise CorruptRecordError(f"the batch at offset {base_offset} has leader epoch {epoch}, not {known}")
@@ -72,7 +76,8 @@ def checked_piece(
         else:
             first = min(first, base_offset)
         kept.append(batch)
-        lowest, expected = epoch, min(header.next_offset, end_offset)
+        lowest = epoch
+        expected = min(header.next_offset, end_offset)
     return Piece(first, expected, b"".join(kept), is_compacted, peer)
 
 
@@ -86,7 +91,7 @@ def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache) -> Piece
 def epochs_with(piece: Piece, epochs: EpochCache) -> tuple[EpochEntry, ...] | None:
     """Returns the entries of an epoch cache that agrees with the batches of the piece; None if `epochs` does."""
     headers = [header for _, header in batches(piece.records)]
-    if all(_is_known(each, epochs) for each in headers):
+    if all(_is_known(header, epochs) for header in headers):
         return None
     amended = EpochCache(entry for entry in epochs.entries if entry.start_offset < piece.first_offset)
     end = piece.first_offset
@@ -103,7 +108,10 @@ def epochs_with(piece: Piece, epochs: EpochCache) -> tuple[EpochEntry, ...] | No
 
 
 def _is_known(header: RecordBatchHeader, epochs: EpochCache) -> bool:
-    """The cache may begin within the batch, as the log does. If it begins after it, the epoch was lost."""
+    """Returns True if the cache knows the epoch of this batch.
+
+    The cache may begin within the batch, as the log does. If it begins after it, the epoch was lost.
+    """
     epoch = epochs.epoch_for_offset(header.base_offset)
     if epoch is None:
         return epochs.epoch_for_offset(header.last_offset) is not None

@@ -66,18 +66,19 @@ async def scrub_log(
 
     :raises KafkaStorageError: the files cannot be read for another reason than damage.
     """
-    found: dict[DamagedRange, None] = {}
-    done, total = 0, log.size_bytes
+    ranges: dict[DamagedRange, None] = {}
+    done = 0
+    total = log.size_bytes
     async with aclosing(scrub_steps(log, first_offset, end_offset)) as steps:
         async for step in steps:
-            found.update(dict.fromkeys(step.damaged))
+            ranges.update(dict.fromkeys(step.damaged))
             done += step.size_bytes
             if on_progress is not None:
                 on_progress(min(done, total), total)
             await asyncio.sleep(0)
     if on_progress is not None and done < total:
         on_progress(total, total)
-    return tuple(found)
+    return tuple(ranges)
 
 
 async def scrub_steps(
@@ -107,7 +108,8 @@ async def scrub_steps(
 async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGenerator[ScrubStep, None]:
     """Checks one segment from `offset` on. Ends early if the segment has changed."""
     log.damage.check_identity(segment)
-    truncations, end_offset = log.truncations, log.damage.end_of(segment)
+    truncations = log.truncations
+    end_offset = log.damage.end_of(segment)
     position, expected = (0, segment.base_offset) if offset == segment.base_offset else segment.anchor(offset)
     indexed: dict[int, int] = {}
     is_cold = segment is not log.segments.active and not log.internals.reader.is_reading(segment)
@@ -133,7 +135,8 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
         is_index_wrong = is_index_wrong or checked.is_index_wrong
         if checked.is_last:
             check_small_files(log, segment, is_index_wrong=is_index_wrong)
-        size, position = checked.position - position, checked.position
+        size = checked.position - position
+        position = checked.position
         weight = size + _BATCH_WEIGHT * checked.batch_count + _STEP_WEIGHT
         yield ScrubStep(end_offset if checked.is_last else checked.next_offset, size, weight, damaged)
         if checked.is_last:
@@ -152,16 +155,22 @@ def _pread(file_system: FileSystem, segment: Segment, is_cold: bool, position: i
 
 
 def _check_some(items: Iterator[IntactBatch | DamagedRange], begin: int, indexed: dict[int, int]) -> _Checked:
-    position, next_offset, count, is_index_wrong, is_last = begin, 0, 0, False, True
+    position = begin
+    next_offset = 0
+    count = 0
+    is_index_wrong = False
+    is_last = True
     suspects: list[DamagedRange] = []
     for item in items:
         if isinstance(item, DamagedRange):
             suspects.append(item)
-            position, next_offset = item.end_position, item.end_offset
+            position = item.end_position
+            next_offset = item.end_offset
         else:
             header = item.header
             is_index_wrong |= indexed.pop(item.position, header.last_offset) != header.last_offset
-            position, next_offset = item.position + header.size_bytes, header.next_offset
+            position = item.position + header.size_bytes
+            next_offset = header.next_offset
         count += 1
         if position - begin + _BATCH_WEIGHT * count >= _STEP_BYTES:
             is_last = False
@@ -203,7 +212,8 @@ def check_small_files(log: PartitionLog, segment: Segment, *, is_index_wrong: bo
 
     :raises OSError: the disk failed.
     """
-    parts, active = log.internals, log.segments.active
+    parts = log.internals
+    active = log.segments.active
     if is_index_wrong:
         parts.reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
         segment.maybe_write_indexes(final=segment is not active)

@@ -57,7 +57,10 @@ class SegmentRoller:
         return segment
 
     def _remove_stillborn(self, segment: Segment) -> None:
-        """The old segment may grow past this one's base offset, so the next start must not find this one."""
+        """Removes the new segment of a roll that has failed.
+
+        The old segment may grow past this one's base offset, so the next start must not find this one.
+        """
         try:
             segment.remove()
         except OSError as error:

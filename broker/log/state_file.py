@@ -111,7 +111,8 @@ def _read(file_system: FileSystem, descriptor: int, position: int, size: int) ->
 
 
 def _decode(data: bytes) -> StoredState | None:
-    content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
+    content = data[:-_CHECKSUM_BYTES]
+    checksum = data[-_CHECKSUM_BYTES:]
     if len(data) < SECTOR_BYTES or crc32c(content) != int.from_bytes(checksum):
         return None
     file_format, topic_id, *fields = _FIELDS.unpack_from(content)

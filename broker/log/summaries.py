@@ -39,7 +39,8 @@ class Summaries:
 
     def write(self, segment: Segment) -> None:
         """Writes the summary of a segment that no longer grows, unless it is there. A damaged segment gets none."""
-        damage, end_offset = self._damage, self._damage.end_of(segment)
+        damage = self._damage
+        end_offset = self._damage.end_of(segment)
         first, end = damage.aborts_unknown or (0, 0)
         lacks_aborts = first < end_offset and segment.base_offset < end
         lacks_producers = damage.producers_unknown_from is not None and damage.producers_unknown_from < end_offset
@@ -73,7 +74,9 @@ class Summaries:
         self._renew()
 
     def next_generation(self, changing: Iterable[Segment] = ()) -> None:
-        """Call this when batches are replaced in a way that could make a segment contradict its earlier summary. The
+        """Begins a new generation of summaries.
+
+        Call this when batches are replaced in a way that could make a segment contradict its earlier summary. The
         segments in `changing` lose theirs. Blocks.
 
         :raises OSError: the disk failed.
@@ -93,7 +96,8 @@ class Summaries:
     def _write(self, segment: Segment, summary: SegmentSummary) -> None:
         if summary == segment.summary:
             return
-        file_system, data = self._storage.file_system, summary.encode()
+        file_system = self._storage.file_system
+        data = summary.encode()
         try:
             descriptor = file_system.open(segment.summary_path, create=True)
             segment.summary = summary  # even if a later step fails: a truncation must remove the file
@@ -132,7 +136,8 @@ def _outer_headers(segment: Segment) -> tuple[bytes, bytes]:
     old = segment.summary
     if old is not None and old.size == segment.size:
         return old.first_batch, old.last_batch
-    was_loaded, indexed = segment.offset_index.is_loaded, segment.offset_index.last()
+    was_loaded = segment.offset_index.is_loaded
+    indexed = segment.offset_index.last()
     if not was_loaded:
         segment.unload_indexes()
     position = max((at for at, _ in segment.headers(0 if indexed is None else indexed[1])), default=segment.size)

@@ -63,7 +63,10 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         return self._commands.image()
 
     async def _submit(self, command: Command, request: _Change, context: Context) -> CommandResponse:
-        """Has a command carried out once, even if the client retries it. If the whole command fails, the call ends."""
+        """Submits a command, which is carried out once even if the client retries it.
+
+        If the whole command fails, the call ends.
+        """
         command.request_id = request.request_id
         timeout_ms = request.timeout_ms
         client = self._parts.seen_by(context)
@@ -120,7 +123,10 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     async def DescribeCluster(
         self, request: broker_pb2.DescribeClusterRequest, context: Context
     ) -> broker_pb2.DescribeClusterResponse:
-        """Everybody may know the brokers, as over Kafka's protocol. The rest is for operators."""
+        """Describes the cluster.
+
+        Everybody may know the brokers, as over Kafka's protocol. The rest is for operators.
+        """
         quorum = problems = bucket = None
         client = self._parts.seen_by(context)
         if client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
@@ -160,34 +166,40 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     async def DescribeTraffic(
         self, _: broker_pb2.DescribeTrafficRequest, context: Context
     ) -> broker_pb2.DescribeTrafficResponse:
-        """The traffic counters of the topics that the client may describe."""
-        sees, time_slice = self._parts.seen_by(context).rights.sees_topic, TimeSlice()
+        """Returns the traffic counters of the topics that the client may describe."""
+        sees = self._parts.seen_by(context).rights.sees_topic
+        time_slice = TimeSlice()
         partitions = self._parts.replica_manager.partitions
         own = self._image().brokers.get(partitions.broker_id)
         response = broker_pb2.DescribeTrafficResponse(
             broker_epoch=NONE_ID if own is None else own.broker_epoch, time_ms=round(partitions.clock.monotonic_ms())
         )
-        for name, it in partitions.traffic.topics():
+        for name, traffic in partitions.traffic.topics():
             if sees is None or sees(name):
-                response.topics.add(name=name, records_in=it.messages_in, bytes_in=it.bytes_in, bytes_out=it.bytes_out)
+                response.topics.add(
+                    name=name, records_in=traffic.messages_in, bytes_in=traffic.bytes_in, bytes_out=traffic.bytes_out
+                )
             await time_slice.pause()
         return response
 
     async def DescribeLogDirs(
         self, _: broker_pb2.DescribeLogDirsRequest, context: Context
     ) -> broker_pb2.DescribeLogDirsResponse:
-        """The sizes of the logs on this broker (KIP-113), and the space on its disks."""
+        """Returns the sizes of the logs on this broker (KIP-113), and the space on its disks."""
         if not self._parts.seen_by(context).allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
-        log_dirs, time_slice = self._parts.replica_manager.log_dirs, TimeSlice()
-        response, logs = broker_pb2.DescribeLogDirsResponse(), []
+        log_dirs = self._parts.replica_manager.log_dirs
+        time_slice = TimeSlice()
+        response = broker_pb2.DescribeLogDirsResponse()
+        logs = []
         for index, directory in enumerate(log_dirs.directories):
-            (total, usable), failure = directory.space(), log_dirs.failures.get(directory.path, "")
+            total, usable = directory.space()
+            failure = log_dirs.failures.get(directory.path, "")
             response.log_dirs.add(path=directory.path, total_bytes=total, usable_bytes=usable, failure=failure)
             if directory.manager is not None:
                 logs += [(response.logs, log, log.size_bytes, index) for log in directory.manager.logs.values()]
                 futures = log_dirs.mover.future_logs(directory.manager)
-                logs += [(response.future_logs, each.log, each.size_bytes, index) for each in futures]
+                logs += [(response.future_logs, future.log, future.size_bytes, index) for future in futures]
         for into, log, size_bytes, index in logs:
             into.add(**log.topic_partition._asdict(), size_bytes=size_bytes, log_dir_index=index)
             await time_slice.pause()
@@ -201,21 +213,26 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         if not client.allows(Operation.ALTER, ResourceType.CLUSTER):
             await abort_without(context, Operation.ALTER)
         await check_count(context, request.replicas, NAMES_PER_REQUEST_MAX, "replicas")
-        log_dirs, time_slice = self._parts.replica_manager.log_dirs, TimeSlice()
+        log_dirs = self._parts.replica_manager.log_dirs
+        time_slice = TimeSlice()
         response = broker_pb2.AlterReplicaLogDirsResponse()
-        for each in request.replicas:
+        for replica in request.replicas:
             client.rights.log_change(
-                "move_to_disk_requested", topic=each.topic, partition=each.partition, log_dir=each.log_dir
+                "move_to_disk_requested", topic=replica.topic, partition=replica.partition, log_dir=replica.log_dir
             )
-            response.error_codes.append(log_dirs.move(TopicPartition(each.topic, each.partition), each.log_dir))
+            response.error_codes.append(
+                log_dirs.move(TopicPartition(replica.topic, replica.partition), replica.log_dir)
+            )
             await time_slice.pause()
         return response
 
     async def DescribeConfigs(
         self, request: broker_pb2.DescribeConfigsRequest, context: Context
     ) -> broker_pb2.DescribeConfigsResponse:
-        image, time_slice = self._image(), TimeSlice()
-        response, size_bytes = broker_pb2.DescribeConfigsResponse(), 0
+        image = self._image()
+        time_slice = TimeSlice()
+        response = broker_pb2.DescribeConfigsResponse()
+        size_bytes = 0
         rights = self._parts.seen_by(context).rights
         for resource in request.resources:
             described = self._described(image, resource, rights)
@@ -231,13 +248,14 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     async def ListConfigResources(
         self, request: broker_pb2.ListConfigResourcesRequest, context: Context
     ) -> broker_pb2.ListConfigResourcesResponse:
-        """The resources of the requested types, or of all (KIP-1142)."""
+        """Returns the resources of the requested types, or of all (KIP-1142)."""
         if not self._parts.seen_by(context).allows(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE_CONFIGS)
         wanted = frozenset(request.resource_types or RESOURCE_TYPES)
         if not wanted.issubset(RESOURCE_TYPES):
             await abort(context, ErrorCode.UNSUPPORTED_VERSION, "this broker does not know one of the resource types")
-        image, response = self._image(), broker_pb2.ListConfigResourcesResponse()
+        image = self._image()
+        response = broker_pb2.ListConfigResourcesResponse()
         alive = sorted(broker_id for broker_id, broker in image.brokers.items() if not broker.fenced)
         for kind in sorted(wanted):
             for name in self._commands.configs.names(image, kind, alive):

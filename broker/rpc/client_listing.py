@@ -46,10 +46,12 @@ class ClientListingCalls:
         if not self._parts.seen_by(context).rights.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         wanted = request.client_id_part[: NAME_LENGTH_MAX + 1].lower()
-        found = [each for each in await self._open_connections(context) if wanted in each.client_id.lower()]
-        response = ListConnectionsResponse(left_out=max(0, len(found) - LISTED_MAX))
-        for each in nsmallest(LISTED_MAX, found, key=lambda each: each.idle_ms or 0):
-            response.connections.add(**each._replace(user=each.user[:NAME_LENGTH_MAX])._asdict())
+        connections = [
+            connection for connection in await self._open_connections(context) if wanted in connection.client_id.lower()
+        ]
+        response = ListConnectionsResponse(left_out=max(0, len(connections) - LISTED_MAX))
+        for connection in nsmallest(LISTED_MAX, connections, key=lambda connection: connection.idle_ms or 0):
+            response.connections.add(**connection._replace(user=connection.user[:NAME_LENGTH_MAX])._asdict())
         return response
 
     async def _open_connections(self, context: Context) -> list[OpenConnection]:

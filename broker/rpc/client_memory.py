@@ -58,14 +58,17 @@ class GrpcMemory:
         return responses + 2 * self.requests.total + self.unprepared.total + _CALL_BYTES * self.calls.total
 
     def of(self, peer: str) -> GrpcConnection:
-        """The connection that gRPC calls `peer`."""
+        """Returns the connection that gRPC calls `peer`."""
         connection = self.connections.get(peer)
         if connection is None:
             connection = self.connections[peer] = GrpcConnection(self, peer)
         return connection
 
     def identify(self, peer: str, user: str) -> None:
-        """What a connection holds counts for the user of its last call, and before that for its address."""
+        """Notes the user of a connection.
+
+        What a connection holds counts for the user of its last call, and before that for its address.
+        """
         self.of(peer).user = user
 
     def expel(self, peer: str) -> None:
@@ -89,7 +92,10 @@ class GrpcConnection:
         self._read_at = 0.0
 
     def abort(self, reason: str) -> None:
-        """Has the connection closed, which takes a moment. The socket for local operators has no port, and stays."""
+        """Asks for the connection to be closed, which takes a moment.
+
+        The socket for local operators has no port, and stays.
+        """
         if self.address[1]:
             self.is_expelled = True
             self._memory.expelled[self.peer] = reason
@@ -116,9 +122,11 @@ class GrpcConnection:
                 if (seconds := monotonic() - began) > LONG_REQUEST_SECONDS:
                     self._memory.long_requests.pause_after(self.user, seconds, asyncio.get_running_loop().time())
             try:
-                step, value = work.send, (yield awaited)
+                step = work.send
+                value = yield awaited
             except BaseException as error:  # noqa: BLE001 - it is thrown into `work`
-                step, value = work.throw, error
+                step = work.throw
+                value = error
 
     async def wait_for_turn(self) -> None:
         """Returns when the user's pause is over. Until then, no further request of it may be read."""
@@ -157,12 +165,16 @@ class GrpcConnection:
                 self._waiting.pop(future, None)
 
     async def _wait_for_user(self) -> None:
-        """A connection that does not read must not stop the user's others forever, so it is closed after a while."""
-        responses, now_s = self._memory.responses, asyncio.get_running_loop().time
+        """Waits until the user has memory for another response.
+
+        A connection that does not read must not stop the user's others forever, so it is closed after a while.
+        """
+        responses = self._memory.responses
+        now_s = asyncio.get_running_loop().time
         responses.report("paused", self.user)
         async with self._memory.turns.setdefault(self.user, asyncio.Lock()):  # so that only one call keeps looking
             while self._is_user_full():
-                slowest = min(responses.holders_of(self.user), key=lambda each: each.idle_since())
+                slowest = min(responses.holders_of(self.user), key=lambda holder: holder.idle_since())
                 if now_s() - slowest.idle_since() > UNREAD_MS_MAX / 1000:
                     responses.close(slowest)
                 await asyncio.sleep(_LOOK_SECONDS)

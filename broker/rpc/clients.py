@@ -62,7 +62,7 @@ class ServedParts:
         return GRPC_LISTENER if self.logins is None else self.logins.listener
 
     def seen_by(self, context: Context) -> ClientView:
-        """The parts as the client that sends this call may use them."""
+        """Returns the parts as the client that sends this call may use them."""
         if self.logins is None:
             identity = ClientIdentity(host=normal_host(client_host(context)))
         else:
@@ -100,18 +100,20 @@ class Callers:
 
     def saw(self, context: Context, client_id: str, user: str, listener: str = GRPC_LISTENER) -> None:
         """Notes a call."""
-        peer, now_ms = context.peer(), self._clock.monotonic_ms()
+        peer = context.peer()
+        now_ms = self._clock.monotonic_ms()
         caller = self._callers.get(peer)
         if caller is None or caller.client_id != client_id:  # another client may get the port of a closed connection
             caller = self._callers[peer] = _Caller(client_id, client_software(context), listener, now_ms)
-        caller.last_ms, caller.user = now_ms, user
+        caller.last_ms = now_ms
+        caller.user = user
         self._callers.move_to_end(peer)
         if len(self._callers) > CALLERS_MAX:
             self._callers.popitem(last=False)
 
     @contextmanager
     def streaming(self, context: Context) -> Iterator[None]:
-        """For the time of a produce stream, during which nobody knows whether its connection is idle."""
+        """Marks a connection while it has a produce stream, during which nobody knows whether it is idle."""
         stream = object()
         self._streams[stream] = context.peer()
         try:
@@ -126,7 +128,8 @@ class Callers:
             await asyncio.sleep(_TIDY_SECONDS)
             if len(self._callers) >= min(kept + _NEW_CALLERS_MIN, CALLERS_MAX):
                 with suppress(OSError):  # no file descriptor is left for the search
-                    began_ms, peers = self._clock.monotonic_ms(), await open_peers()
+                    began_ms = self._clock.monotonic_ms()
+                    peers = await open_peers()
                     for peer, caller in tuple(self._callers.items()):
                         host, port = peer_address(peer)
                         if caller.last_ms < began_ms and (normal_host(host), port) not in peers:
@@ -134,8 +137,9 @@ class Callers:
                     kept = len(self._callers)
 
     def connections(self, open_peers: Set[tuple[str, int]]) -> Iterator[OpenConnection]:
-        """Those of the open connections over which a client has made a call. Hosts have the form of `normal_host`."""
-        now_ms, streaming = self._clock.monotonic_ms(), set(self._streams.values())
+        """Yields the open connections over which a client has made a call. Hosts have the form of `normal_host`."""
+        now_ms = self._clock.monotonic_ms()
+        streaming = set(self._streams.values())
         for peer, caller in self._callers.items():
             host, port = peer_address(peer)
             if (host := normal_host(host), port) in open_peers:

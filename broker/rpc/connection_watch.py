@@ -93,7 +93,7 @@ class ConnectionWatch:
         self.arriving: Final = Budget("grpc_arriving", REQUEST_BYTES_MAX, close=_refuse)
         connections_max = min(grpc_connections_max() or CONNECTIONS_MAX, CONNECTIONS_MAX)
         self.places: Final = Budget(
-            "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda each: -each.since_s
+            "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda connection: -connection.since_s
         )
         memory.long_requests.places.append(self.places)
         self._addresses: Sequence[Address] = ()  # of the listeners, once they run
@@ -110,7 +110,7 @@ class ConnectionWatch:
         self._limits = limits
 
     def logged_in(self, peer: str) -> None:
-        """A call with a valid login has come from this peer, as gRPC names it. Its connection may stay."""
+        """Notes that a call with a valid login has come from this peer, as gRPC names it. Its connection may stay."""
         self._welcome.add(peer)
 
     def expel_all(self, reason: str) -> None:
@@ -122,13 +122,16 @@ class ConnectionWatch:
         self._addresses = addresses
         listener: frozenset[Address] = frozenset()
         now_s = asyncio.get_running_loop().time
-        due_s, lowest, has_grown = now_s() + LOOK_SECONDS, sys.maxsize, False
+        due_s = now_s() + LOOK_SECONDS
+        lowest = sys.maxsize
+        has_grown = False
         while True:
             check_s = _CHECK_SECONDS_WHILE_GROWING if has_grown else _CHECK_SECONDS
             await asyncio.sleep(check_s + _CHECK_SECONDS_PER_FILE * self._file_count)
             try:
                 resident = _resident_bytes()
-                lowest, self._usual_bytes = min(lowest, resident), min(self._usual_bytes, resident)
+                lowest = min(lowest, resident)
+                self._usual_bytes = min(self._usual_bytes, resident)
                 # What a closed connection has freed stays with the process for a while, and can be filled again unseen.
                 has_grown = resident - lowest >= _GROWTH_BYTES or now_s() - self._closed_s < RETURN_SECONDS
                 is_urgent = self._memory.expelled or self._why_all_expelled or has_grown
@@ -137,7 +140,8 @@ class ConnectionWatch:
                 if not listener:
                     self._without_logins = await _all_local_addresses(without_logins)
                     listener = await _all_local_addresses(addresses)
-                began_s, lowest = now_s(), resident
+                began_s = now_s()
+                lowest = resident
                 await self.look(listener, began_s, resident)
                 pause_s = max(LOOK_SECONDS, _PAUSE_FACTOR * (now_s() - began_s))
                 due_s = now_s() + min(pause_s, self._limits.login_seconds_max)
@@ -145,13 +149,15 @@ class ConnectionWatch:
                 self._log.info("grpc_connections_not_seen error=%s", error)
 
     async def open_peers(self) -> set[Address]:
-        """The addresses of all who are connected now.
+        """Returns the addresses of all clients that are connected now.
 
         :raises OSError: no file descriptor is left for the search
         """
         if not self._addresses:
             return set()
-        listener, time_slice, peers = await _all_local_addresses(self._addresses), TimeSlice(), set()
+        listener = await _all_local_addresses(self._addresses)
+        time_slice = TimeSlice()
+        peers = set()
         for descriptor in await asyncio.to_thread(open_descriptors):
             with suppress(OSError):  # it has been closed since
                 socket_id = _socket_id(descriptor)
@@ -165,7 +171,8 @@ class ConnectionWatch:
         """Closes the listener's connections that are too many, or too late. `now_s` is the event loop's time."""
         # A client that logs in during the search may have a connection that the search misses: it counts next time.
         earlier, self._welcome = self._welcome, set()
-        known, expelled = tuple(self._memory.connections.values()), dict(self._memory.expelled)
+        known = tuple(self._memory.connections.values())
+        expelled = dict(self._memory.expelled)
         try:
             await self._find_sockets(listener, now_s)
         except OSError:
@@ -175,7 +182,7 @@ class ConnectionWatch:
         self._forget(known, expelled)
         self._count(now_s, resident_bytes)
         reasons = {_normal(peer_address(peer)): reason for peer, reason in expelled.items()}
-        callers = {each.address: each for each in known}
+        callers = {connection.address: connection for connection in known}
         for socket_id, connection, reason in self._unwanted(welcome, reasons, now_s):
             if (caller := callers.get(connection.peer)) is not None:
                 caller.is_expelled = True  # so that its streams know that the client has not left
@@ -185,40 +192,44 @@ class ConnectionWatch:
 
     def _forget(self, known: Iterable[GrpcConnection], expelled: Iterable[str]) -> None:
         """Forgets the connections that have ended. `known` and `expelled` are from before the search."""
-        memory, open_now = self._memory, {each.peer for each in self._sockets.values() if each is not None}
-        for each in known:
-            if each.address not in open_now and not memory.calls.amount_of(each):
-                memory.connections.pop(each.peer, None)
+        memory = self._memory
+        open_now = {connection.peer for connection in self._sockets.values() if connection is not None}
+        for connection in known:
+            if connection.address not in open_now and not memory.calls.amount_of(connection):
+                memory.connections.pop(connection.peer, None)
         for peer in expelled:
             del memory.expelled[peer]
             memory.connections.pop(peer, None)
 
     def _count(self, now_s: float, resident_bytes: int) -> None:
         """Counts each connection and what gRPC holds of its requests, and marks those that must go."""
-        callers = {each.address: each for each in self._memory.connections.values()}
-        ping_bytes, self._looked_s = int(_PING_BYTES_PER_SECOND * (now_s - self._looked_s)), now_s
+        callers = {connection.address: connection for connection in self._memory.connections.values()}
+        ping_bytes = int(_PING_BYTES_PER_SECOND * (now_s - self._looked_s))
+        self._looked_s = now_s
         self._usual_bytes = min(self._usual_bytes, resident_bytes)
         unexplained_bytes = resident_bytes - self._memory.counted_bytes - self._usual_bytes
         is_strict = unexplained_bytes > UNEXPLAINED_BYTES_MAX
-        for socket_id, each in self._sockets.items():
-            if each is not None and not each.refusal:
-                before, each.received_bytes = each.received_bytes, _received_bytes(each, socket_id)
-                user, change, allowance, calls = (
-                    each.peer[0],
-                    each.received_bytes - before,
-                    ping_bytes * (before > 0),
-                    0,
-                )
-                if (caller := callers.get(each.peer)) is not None:
-                    user, calls = caller.user, self._memory.calls.amount_of(caller)
-                    change, allowance = change - caller.message_bytes, allowance + caller.overhead_bytes
+        for socket_id, connection in self._sockets.items():
+            if connection is not None and not connection.refusal:
+                before, connection.received_bytes = connection.received_bytes, _received_bytes(connection, socket_id)
+                user = connection.peer[0]
+                change = connection.received_bytes - before
+                allowance = ping_bytes * (before > 0)
+                calls = 0
+                if (caller := callers.get(connection.peer)) is not None:
+                    user = caller.user
+                    calls = self._memory.calls.amount_of(caller)
+                    change -= caller.message_bytes
+                    allowance += caller.overhead_bytes
                     caller.message_bytes = caller.overhead_bytes = 0
-                each.likely_bytes = max(0, each.likely_bytes + change - allowance)
-                each.possible_bytes = max(each.likely_bytes, each.possible_bytes + change if calls else 0)
-                if not each.received_bytes:  # the kernel does not count
-                    each.possible_bytes = calls * GRPC_MESSAGE_BYTES_MAX
-                self.arriving.set(each, user, each.possible_bytes if is_strict else each.likely_bytes)
-                self.places.set(each, user, 1)
+                connection.likely_bytes = max(0, connection.likely_bytes + change - allowance)
+                connection.possible_bytes = max(
+                    connection.likely_bytes, connection.possible_bytes + change if calls else 0
+                )
+                if not connection.received_bytes:  # the kernel does not count
+                    connection.possible_bytes = calls * GRPC_MESSAGE_BYTES_MAX
+                self.arriving.set(connection, user, connection.possible_bytes if is_strict else connection.likely_bytes)
+                self.places.set(connection, user, 1)
         if self.arriving.is_exceeded:
             self._closed_s = now_s
         elif is_strict and now_s - self._closed_s > 2 * RETURN_SECONDS:  # the broker itself has grown
@@ -227,7 +238,8 @@ class ConnectionWatch:
         self.places.shed()
 
     async def _find_sockets(self, listener: frozenset[Address], now_s: float) -> None:
-        time_slice, open_now = TimeSlice(), set()
+        time_slice = TimeSlice()
+        open_now = set()
         descriptors = await asyncio.to_thread(open_descriptors)
         self._file_count = len(descriptors)
         for descriptor in descriptors:
@@ -236,8 +248,8 @@ class ConnectionWatch:
                     if socket_id not in self._sockets:
                         peer = _peer_at(descriptor, socket_id, listener)
                         must_log_in = self._has_logins and _peer_at(descriptor, socket_id, self._without_logins) is None
-                        found = None if peer is None else _Connection(descriptor, peer, now_s, must_log_in)
-                        self._sockets[socket_id] = found
+                        connection = None if peer is None else _Connection(descriptor, peer, now_s, must_log_in)
+                        self._sockets[socket_id] = connection
                     open_now.add(socket_id)
             await time_slice.pause()
         for socket_id in self._sockets.keys() - open_now:
@@ -248,41 +260,51 @@ class ConnectionWatch:
     def _unwanted(
         self, welcome: set[Address], expelled: dict[Address, str], now_s: float
     ) -> Iterator[tuple[SocketId, _Connection, str]]:
-        """Over a limit the oldest connections stay, but of unauthenticated ones the newest: they may be logging in."""
+        """Yields the connections that must be closed, each with the reason.
+
+        Over a limit the oldest connections stay, but of unauthenticated ones the newest: they may be logging in.
+        """
         limits = self._limits
-        connections = {socket_id: each for socket_id, each in self._sockets.items() if each is not None}
-        for each in connections.values():
-            each.is_unauthenticated = each.is_unauthenticated and each.peer not in welcome
-        unauthenticated = Counter(each.peer[0] for each in connections.values() if each.is_unauthenticated)
+        connections = {
+            socket_id: connection for socket_id, connection in self._sockets.items() if connection is not None
+        }
+        for connection in connections.values():
+            connection.is_unauthenticated = connection.is_unauthenticated and connection.peer not in welcome
+        unauthenticated = Counter(
+            connection.peer[0] for connection in connections.values() if connection.is_unauthenticated
+        )
         kept: Counter[str] = Counter()
-        for socket_id, each in connections.items():
-            host = each.peer[0]
+        for socket_id, connection in connections.items():
+            host = connection.peer[0]
             per_ip_max = limits.per_ip_overrides.get(host, limits.connections_per_ip_max)
             if self._why_all_expelled:
                 reason = self._why_all_expelled
-            elif each.refusal or each.peer in expelled:
-                reason = each.refusal or expelled[each.peer]
-            elif each.is_unauthenticated and now_s - each.since_s >= limits.login_seconds_max:
+            elif connection.refusal or connection.peer in expelled:
+                reason = connection.refusal or expelled[connection.peer]
+            elif connection.is_unauthenticated and now_s - connection.since_s >= limits.login_seconds_max:
                 reason = f"it has not logged in within {limits.login_seconds_max:g} s"
-            elif each.is_unauthenticated and unauthenticated[host] > limits.unauthenticated_per_ip_max:
+            elif connection.is_unauthenticated and unauthenticated[host] > limits.unauthenticated_per_ip_max:
                 reason = f"max.connections.per.ip.before.login is {limits.unauthenticated_per_ip_max}"
             elif per_ip_max is not None and kept[host] >= per_ip_max:
                 reason = f"max.connections.per.ip is {per_ip_max}"
             else:
                 kept[host] += 1
                 continue
-            unauthenticated[host] -= each.is_unauthenticated
-            yield socket_id, each, reason
+            unauthenticated[host] -= connection.is_unauthenticated
+            yield socket_id, connection, reason
 
 
 async def local_addresses(host: str, port: int) -> frozenset[Address]:
-    """Where a listener accepts connections. Other listeners may have the same port at other addresses."""
+    """Returns the addresses at which a listener accepts connections.
+
+    Other listeners may have the same port at other addresses.
+    """
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        resolved = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:  # gRPC has a resolver of its own
         return frozenset({(_ANY_HOST[0], port)})
-    hosts = {str(each[4][0]) for each in found} | ({"127.0.0.1", "::1"} if host == "localhost" else set())
-    return frozenset(_normal((each, port)) for each in hosts)
+    hosts = {str(info[4][0]) for info in resolved} | ({"127.0.0.1", "::1"} if host == "localhost" else set())
+    return frozenset(_normal((address, port)) for address in hosts)
 
 
 async def _all_local_addresses(listeners: Iterable[Address]) -> frozenset[Address]:
@@ -294,7 +316,7 @@ def _refuse(connection: _Connection, reason: str) -> None:
 
 
 def _resident_bytes() -> int:
-    """The memory of this process; on Linux without mapped files.
+    """Returns the resident memory of this process, on Linux without mapped files.
 
     :raises OSError: no file descriptor is left
     """
@@ -307,10 +329,13 @@ def _resident_bytes() -> int:
 
 
 def _received_bytes(connection: _Connection, socket_id: SocketId) -> int:
-    """All that the socket has received. The last known number if it is gone, or if the kernel does not tell."""
+    """Returns how many bytes the socket has received.
+
+    The last known number if it is gone, or if the kernel does not tell.
+    """
     option, layout = _RECEIVED_BYTES
-    with suppress(OSError, struct.error), _copy(connection.descriptor, socket_id) as each:
-        return int(layout.unpack(each.getsockopt(socket.IPPROTO_TCP, option, layout.size))[0])
+    with suppress(OSError, struct.error), _copy(connection.descriptor, socket_id) as handle:
+        return int(layout.unpack(handle.getsockopt(socket.IPPROTO_TCP, option, layout.size))[0])
     return connection.received_bytes
 
 
@@ -319,7 +344,7 @@ def _normal(address: Address) -> Address:
 
 
 def _socket_id(descriptor: int) -> SocketId | None:
-    """None if it is no socket.
+    """Returns what identifies the socket with this descriptor, or None if it is not a socket.
 
     :raises OSError: it is closed, or has neither an inode nor a peer
     """
@@ -328,8 +353,8 @@ def _socket_id(descriptor: int) -> SocketId | None:
         return None
     if status.st_ino:
         return status.st_ino
-    with _as_socket(os.dup(descriptor)) as each:  # on macOS, TCP sockets have no inodes
-        return each.getsockname()[:2], each.getpeername()[:2]
+    with _as_socket(os.dup(descriptor)) as handle:  # on macOS, TCP sockets have no inodes
+        return handle.getsockname()[:2], handle.getpeername()[:2]
 
 
 def _as_socket(descriptor: int) -> socket.socket:
@@ -345,7 +370,7 @@ def _as_socket(descriptor: int) -> socket.socket:
 
 
 def _copy(descriptor: int, socket_id: SocketId) -> socket.socket:
-    """Another handle of a socket. Other threads may close the descriptor at any time, and use its number again.
+    """Opens another handle of a socket. Other threads may close the descriptor at any time, and use its number again.
 
     :raises OSError: it is not this socket any more
     """
@@ -360,18 +385,18 @@ def _copy(descriptor: int, socket_id: SocketId) -> socket.socket:
 
 
 def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address]) -> Address | None:
-    """The client's address, if the socket is a connection to the listener.
+    """Returns the client's address, if the socket is a connection to the listener.
 
     :raises OSError: it is gone.
     """
-    with _copy(descriptor, socket_id) as each:
-        if each.family not in (socket.AF_INET, socket.AF_INET6):
+    with _copy(descriptor, socket_id) as handle:
+        if handle.family not in (socket.AF_INET, socket.AF_INET6):
             return None
-        host, port = _normal(each.getsockname()[:2])
+        host, port = _normal(handle.getsockname()[:2])
         if listener.isdisjoint((name, port) for name in (host, *_ANY_HOST)):
             return None
         try:
-            return _normal(each.getpeername()[:2])
+            return _normal(handle.getpeername()[:2])
         except OSError as error:
             if error.errno != errno.ENOTCONN:
                 raise
@@ -379,15 +404,15 @@ def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address])
 
 
 def _has_hung_up(descriptor: int, socket_id: SocketId) -> bool:
-    """True if the client has closed its end. A busy gRPC closes ours only later.
+    """Returns True if the client has closed its end. A busy gRPC closes ours only later.
 
     :raises OSError: it is gone.
     """
-    with suppress(BlockingIOError), _copy(descriptor, socket_id) as each:
-        return not each.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    with suppress(BlockingIOError), _copy(descriptor, socket_id) as handle:
+        return not handle.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     return False
 
 
 def _shut_down(descriptor: int, socket_id: SocketId) -> None:
-    with suppress(OSError), _copy(descriptor, socket_id) as each:  # the client may have been faster
-        each.shutdown(socket.SHUT_RDWR)
+    with suppress(OSError), _copy(descriptor, socket_id) as handle:  # the client may have been faster
+        handle.shutdown(socket.SHUT_RDWR)

@@ -45,7 +45,8 @@ class CopyCalls(AdminCalls):
         client = self._parts.seen_by(context)
         if not client.allows(Operation.ALTER, ResourceType.CLUSTER):
             await abort_without(context, Operation.ALTER)
-        name, topic_id = TopicPartition(request.topic, request.partition), optional_topic_id(request.topic_id)
+        name = TopicPartition(request.topic, request.partition)
+        topic_id = optional_topic_id(request.topic_id)
         if topic_id is None:
             await abort(context, ErrorCode.INVALID_REQUEST, "the request lacks the id of the topic")
         wanted = CopyAppend(name, topic_id, request.expected_end, batches, request.start_offset)

@@ -69,12 +69,12 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
 
 
 def describe_missing_topic(name: str) -> broker_pb2.TopicDescription:
-    """The description of a missing topic, which consists of an error."""
+    """Returns the description of a missing topic, which consists of an error."""
     return broker_pb2.TopicDescription(name=name, error_code=missing_topic_error(name))
 
 
 def describe_brokers(image: MetadataImage, listener: str = GRPC_LISTENER) -> broker_pb2.MetadataResponse:
-    """The response to GetMetadata without topics: the unfenced brokers and the active controller."""
+    """Returns the response to GetMetadata without topics: the unfenced brokers and the active controller."""
     return broker_pb2.MetadataResponse(
         cluster_id=image.cluster_id or "",
         controller_id=NONE_ID if image.controller_id is None else image.controller_id,
@@ -90,7 +90,7 @@ def describe_brokers(image: MetadataImage, listener: str = GRPC_LISTENER) -> bro
 def leader_hint(
     image: MetadataImage, topic: str, partition: int, listener: str = GRPC_LISTENER
 ) -> broker_pb2.LeaderHint | None:
-    """The leader of a partition as far as this broker knows (KIP-951). None for an unknown partition."""
+    """Returns the leader of a partition as far as this broker knows (KIP-951). None for an unknown partition."""
     topic_image = image.topics.get(topic)
     if topic_image is None or not 0 <= partition < len(topic_image.partitions):
         return None
@@ -104,7 +104,8 @@ def leader_hint(
     broker = image.brokers.get(state.leader)
     endpoint = broker.endpoints.get(listener) if broker else None
     if endpoint is not None:
-        hint.host, hint.port = endpoint.host, endpoint.port
+        hint.host = endpoint.host
+        hint.port = endpoint.port
     return hint
 
 

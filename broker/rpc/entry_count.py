@@ -10,7 +10,10 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.descriptor import FieldDescriptor
 
-_VARINT, _FIXED_64, _DELIMITED, _FIXED_32 = 0, 1, 2, 5
+_VARINT = 0
+_FIXED_64 = 1
+_DELIMITED = 2
+_FIXED_32 = 5
 _VARINT_BITS_MAX: Final = 70
 _FIELDS_PER_ENTRY: Final = 8
 """Other fields cost time here, too, and a message may repeat them at will."""
@@ -29,12 +32,12 @@ _PLAIN: Final = _Field(is_list=False)
 
 
 def has_lists(kind: Any) -> bool:
-    """True if a message with this descriptor can have entries."""
+    """Returns True if a message with this descriptor can have entries."""
     return bool(_fields_with_entries(kind))
 
 
 def has_more_entries(data: bytes, kind: Any, entries_max: int) -> bool:
-    """True if the message with the descriptor `kind` has more than `entries_max` entries, or cannot be counted.
+    """Returns True if the message with the descriptor `kind` has more than `entries_max` entries, or cannot be counted.
 
     The time that it takes grows with `entries_max`, not with the message.
     """
@@ -47,8 +50,12 @@ def has_more_entries(data: bytes, kind: Any, entries_max: int) -> bool:
 
 
 def _has_more(data: bytes, kind: Any, entries_left: int) -> bool:
-    """:raises IndexError, ValueError: the bytes are no message"""
-    fields_left, position = _FIELDS_PER_ENTRY * entries_left, 0
+    """Returns True if the message has more than `entries_left` entries.
+
+    :raises IndexError, ValueError: the bytes are no message
+    """
+    fields_left = _FIELDS_PER_ENTRY * entries_left
+    position = 0
     open_messages = [(_fields_with_entries(kind), len(data))]
     while open_messages and min(entries_left, fields_left) >= 0:
         fields, message_end = open_messages[-1]
@@ -56,7 +63,8 @@ def _has_more(data: bytes, kind: Any, entries_left: int) -> bool:
             open_messages.pop()
             continue
         key, position = _varint(data, position)
-        field, wire_type = fields.get(key >> 3, _PLAIN), key & 7
+        field = fields.get(key >> 3, _PLAIN)
+        wire_type = key & 7
         start, position = _value(data, position, wire_type)
         fields_left -= 1
         if field.is_packed and wire_type == _DELIMITED:
@@ -71,7 +79,7 @@ def _has_more(data: bytes, kind: Any, entries_left: int) -> bool:
 
 
 def _value(data: bytes, position: int, wire_type: int) -> tuple[int, int]:
-    """Where the value of a field begins and ends."""
+    """Returns where the value of a field begins and ends."""
     if wire_type == _DELIMITED:
         size, start = _varint(data, position)
         return start, start + size
@@ -83,7 +91,7 @@ def _value(data: bytes, position: int, wire_type: int) -> tuple[int, int]:
 
 
 def _varint(data: bytes, position: int) -> tuple[int, int]:
-    """The number, and the position behind it."""
+    """Returns the number, and the position behind it."""
     value = 0
     for shift in range(0, _VARINT_BITS_MAX, 7):
         byte = data[position]
@@ -96,12 +104,12 @@ def _varint(data: bytes, position: int) -> tuple[int, int]:
 
 @cache
 def _fields_with_entries(kind: Any) -> dict[int, _Field]:
-    """The fields that are lists or contain some, by number. No request contains its own kind."""
-    found = {}
+    """Returns the fields that are lists or contain some, by number. No request contains its own kind."""
+    fields = {}
     for field in kind.fields:
         # Old versions of protobuf have only `label`, and new ones only `is_repeated`.
         is_list = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
         inner = field.message_type if field.message_type is not None and has_lists(field.message_type) else None
         if is_list or inner is not None:
-            found[field.number] = _Field(is_list, is_list and field.type not in _NOT_PACKED, inner)
-    return found
+            fields[field.number] = _Field(is_list, is_list and field.type not in _NOT_PACKED, inner)
+    return fields

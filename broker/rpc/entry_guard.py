@@ -38,7 +38,7 @@ class EntryGuard(grpc.aio.ServerInterceptor):
     """It comes after `LoginGuard`, which says who the client is."""
 
     def __init__(self, entries_max: Callable[[Context], int]) -> None:
-        """`entries_max` returns the limit for the client of a call."""
+        """Creates the guard. `entries_max` returns the limit for the client of a call."""
         self._entries_max = entries_max
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
 
@@ -83,7 +83,10 @@ def _call(behaviour: Callable[..., Awaitable[Any]], parse: _Parse) -> Callable[.
 
 
 def _stream(behaviour: Callable[..., Any], parse: _Parse) -> Callable[..., AsyncIterator[Any]]:
-    """Reading the requests raises InvalidRequestError, so that the method can still answer the earlier ones."""
+    """Wraps a method that takes a stream of requests.
+
+    Reading the requests raises InvalidRequestError, so that the method can still answer the earlier ones.
+    """
 
     async def parsed(requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[Any]:
         async with read(requests) as arriving:

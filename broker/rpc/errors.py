@@ -20,7 +20,7 @@ async def abort(context: Context, code: ErrorCode, message: str = "") -> NoRetur
 
 
 def ending_with(code: ErrorCode, message: str = "") -> tuple[grpc.StatusCode, str, tuple[tuple[str, str], ...]]:
-    """The status, the message and the trailing metadata of a call that ends with this error."""
+    """Returns the status, the message and the trailing metadata of a call that ends with this error."""
     info = ERROR_TABLE[code]
     status = grpc.StatusCode[info.grpc_status]
     return status, f"{code.name}: {message or info.message}", ((ERROR_CODE_KEY, str(int(code))),)

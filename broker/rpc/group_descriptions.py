@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def classic_group(group: DescribedGroup) -> broker_pb2.DescribedGroup:
-    """A group of the classic protocol."""
+    """Describes a group of the classic protocol."""
     return broker_pb2.DescribedGroup(
         group_id=group.group_id,
         error_code=group.error,
@@ -45,7 +45,7 @@ def classic_group(group: DescribedGroup) -> broker_pb2.DescribedGroup:
 
 
 def consumer_group(group: DescribedConsumerGroup, image: MetadataImage) -> broker_pb2.DescribedGroup:
-    """A group of KIP-848. Its assignor is given as the protocol."""
+    """Describes a consumer group (KIP-848). Its assignor is given as the protocol."""
     return broker_pb2.DescribedGroup(
         group_id=group.group_id,
         error_code=group.error,
@@ -59,7 +59,7 @@ def consumer_group(group: DescribedConsumerGroup, image: MetadataImage) -> broke
 
 
 def share_group(group: DescribedShareGroup, image: MetadataImage) -> broker_pb2.DescribedGroup:
-    """A share group (KIP-932). Its assignor is given as the protocol."""
+    """Describes a share group (KIP-932). Its assignor is given as the protocol."""
     return broker_pb2.DescribedGroup(
         group_id=group.group_id,
         error_code=group.error,
@@ -106,7 +106,7 @@ def _consumer(member: DescribedConsumer, image: MetadataImage) -> broker_pb2.Des
 
 
 def streams_group(group: DescribedStreamsGroup) -> broker_pb2.DescribedGroup:
-    """A group of KIP-1071. A member's assignment is the partitions that its active tasks read."""
+    """Describes a streams group (KIP-1071). A member's assignment is the partitions that its active tasks read."""
     topics = () if group.topology is None else tuple(sorted(group.topology.readers))
     return broker_pb2.DescribedGroup(
         group_id=group.group_id,

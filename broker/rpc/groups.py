@@ -51,7 +51,7 @@ OFFSETS_PER_REQUEST_MAX: Final = 100_000
 
 
 def _one(text: str) -> str | None:
-    """ "" means None."""
+    """Returns the text, or None if it is empty."""
     return text or None
 
 
@@ -109,17 +109,21 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     async def _coordinator_address(
         self, find: Callable[[str], Awaitable[BrokerId | ErrorCode]], group_id: str
     ) -> broker_pb2.GroupCoordinatorAddress:
-        found = await find(group_id)
-        if not isinstance(found, ErrorCode):
-            broker = self._image().brokers.get(found)
+        coordinator = await find(group_id)
+        if not isinstance(coordinator, ErrorCode):
+            broker = self._image().brokers.get(coordinator)
             endpoint = None if broker is None else broker.endpoints.get(self._parts.listener)
             if endpoint is not None:
                 return broker_pb2.GroupCoordinatorAddress(
-                    group_id=group_id, broker_id=found, host=endpoint.host, port=endpoint.port
+                    group_id=group_id, broker_id=coordinator, host=endpoint.host, port=endpoint.port
                 )
-            found = ErrorCode.COORDINATOR_NOT_AVAILABLE
+            coordinator = ErrorCode.COORDINATOR_NOT_AVAILABLE
         return broker_pb2.GroupCoordinatorAddress(
-            group_id=group_id, error_code=found, error_message=found.message, broker_id=NONE_ID, port=NONE_ID
+            group_id=group_id,
+            error_code=coordinator,
+            error_message=coordinator.message,
+            broker_id=NONE_ID,
+            port=NONE_ID,
         )
 
     # --- members ---------------------------------------------------------------------------------------------
@@ -220,7 +224,10 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     async def CommitTransactionOffsets(
         self, request: broker_pb2.CommitTransactionOffsetsRequest, context: Context
     ) -> broker_pb2.OffsetCommitResponse:
-        """The broker adds the group to the transaction, as in version 2 of Kafka's protocol for transactions."""
+        """Commits offsets within a transaction.
+
+        The broker adds the group to the transaction, as in version 2 of Kafka's protocol for transactions.
+        """
         await check_count(context, request.offsets.offsets, OFFSETS_PER_REQUEST_MAX, "offsets")
         result = await self._parts.seen_by(context).groups.commit_transaction_offsets(
             TransactionOffsetCommitRequest(
@@ -238,7 +245,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
     ) -> broker_pb2.OffsetFetchResponse:
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
         partitions = (
-            None if request.all_partitions else tuple((each.topic, each.partition) for each in request.partitions)
+            None if request.all_partitions else tuple((asked.topic, asked.partition) for asked in request.partitions)
         )
         result = await self._parts.seen_by(context).groups.fetch_offsets(
             OffsetFetchRequest(request.group_id, partitions, require_stable=request.require_stable)
@@ -247,14 +254,14 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             error_code=result.error,
             partitions=[
                 broker_pb2.FetchedOffset(
-                    topic=each.topic,
-                    partition=each.partition,
-                    error_code=each.error,
-                    offset=NONE_ID if each.offset is None else each.offset,
-                    leader_epoch=NONE_ID if each.leader_epoch is None else each.leader_epoch,
-                    metadata=each.metadata,
+                    topic=fetched.topic,
+                    partition=fetched.partition,
+                    error_code=fetched.error,
+                    offset=NONE_ID if fetched.offset is None else fetched.offset,
+                    leader_epoch=NONE_ID if fetched.leader_epoch is None else fetched.leader_epoch,
+                    metadata=fetched.metadata,
                 )
-                for each in result.offsets
+                for fetched in result.offsets
             ],
         )
 
@@ -262,7 +269,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         self, request: broker_pb2.OffsetDeleteRequest, context: Context
     ) -> broker_pb2.OffsetDeleteResponse:
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
-        partitions = [(each.topic, each.partition) for each in request.partitions]
+        partitions = [(asked.topic, asked.partition) for asked in request.partitions]
         result = await self._parts.seen_by(context).groups.delete_offsets(request.group_id, partitions)
         errors = result.errors or (result.error,) * len(partitions)
         return broker_pb2.OffsetDeleteResponse(
@@ -304,7 +311,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         described = await client.groups.describe_groups(list(request.group_ids))
         of_kip_848 = [group.group_id for group in described if group.type is GroupType.CONSUMER]
         shared = [group.group_id for group in described if group.type is GroupType.SHARE]
-        found = {
+        modern_groups = {
             group.group_id: consumer_group(group, self._image())
             for group in await client.groups.consumer_group_describe(of_kip_848)
         } | {
@@ -313,9 +320,12 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         }
         if of_streams := [group.group_id for group in described if group.type is GroupType.STREAMS]:
             groups = await ClientStreamsGroups(client).describe(of_streams)
-            found |= {group.group_id: streams_group(group) for group in groups}
+            modern_groups |= {group.group_id: streams_group(group) for group in groups}
         return broker_pb2.DescribeGroupsResponse(
-            groups=[found[group.group_id] if group.group_id in found else classic_group(group) for group in described]
+            groups=[
+                modern_groups[group.group_id] if group.group_id in modern_groups else classic_group(group)
+                for group in described
+            ]
         )
 
     async def DeleteGroups(

@@ -24,7 +24,7 @@ ARRIVAL_SECONDS_MAX: Final = 60.0
 
 
 def size_of(request: ProduceRequest) -> int:
-    """The bytes of a request, with the pieces that are still to come.
+    """Returns the bytes of a request, with the pieces that are still to come.
 
     :raises InvalidRequestError: see `join`.
     """

@@ -53,7 +53,9 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         expel: Callable[[str], None] = lambda _: None,
         identify: Callable[[str, str], None] = lambda *_: None,
     ) -> None:
-        """`expel` closes the connection of a peer: gRPC has no other way to end a call whose response is not taken.
+        """Creates the guard.
+
+        `expel` closes the connection of a peer: gRPC has no other way to end a call whose response is not taken.
         `identify` is told the peer and the principal of each call with a login.
         """
         self._logins = logins
@@ -130,7 +132,10 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         self._look_for_overdue(loop.time())
 
     def _look_for_overdue(self, now_s: float) -> None:
-        """Without this, whoever once had a password could keep all calls of its user busy forever."""
+        """Closes the connections of calls that have outlasted their logins.
+
+        Without this, whoever once had a password could keep all calls of its user busy forever.
+        """
         for call in self._admitted.values():
             if call.is_at_work:
                 call.ends_s = max(call.ends_s, now_s)
@@ -140,8 +145,10 @@ class LoginGuard(grpc.aio.ServerInterceptor):
                 call.ends_s = now_s
 
     def _call(self, behaviour: Callable[..., Awaitable[Any]], *, is_single: bool) -> Callable[..., Awaitable[Any]]:
-        """A call with one response. If it has a stream of requests, reading them raises LoginError once the login has
-        ended."""
+        """Wraps a method that has one response.
+
+        If it has a stream of requests, reading them raises LoginError once the login has ended.
+        """
 
         async def guarded(requests: Any, context: Context) -> Any:
             call = await self._admit(context, is_stream=not is_single)
@@ -165,7 +172,10 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         return guarded
 
     def _stream(self, behaviour: Callable[..., Any], *, is_single: bool) -> Callable[..., AsyncIterator[Any]]:
-        """A stream ends with the login, and the client opens it again. What was read before is still answered."""
+        """Wraps a method that streams.
+
+        A stream ends with the login, and the client opens it again. What was read before is still answered.
+        """
 
         async def guarded(requests: Any, context: Context) -> AsyncIterator[Any]:
             call = await self._admit(context, is_stream=True)
@@ -187,7 +197,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         return guarded
 
     def _extend(self, context: Context, seconds: float) -> None:
-        """A stream has shown a later login."""
+        """Extends the time of a stream that has shown a later login."""
         call = self._admitted.get(id(context))
         if call is None:
             return
@@ -197,7 +207,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
 
 
 async def _next_in_time(call: _Admitted | None, grace_s: float, responses: AsyncIterator[Any]) -> Any:
-    """The next response, or None if there is none within `grace_s` after the end of the login."""
+    """Returns the next response, or None if there is none within `grace_s` after the end of the login."""
     if call is None:
         return await anext(responses, None)
     if asyncio.get_running_loop().time() >= call.ends_s + grace_s:
@@ -212,7 +222,7 @@ async def _next_in_time(call: _Admitted | None, grace_s: float, responses: Async
 
 
 async def _until_end(call: _Admitted, requests: AsyncIterator[Any]) -> AsyncGenerator[Any]:
-    """The requests that arrive before the login ends.
+    """Yields the requests that arrive before the login ends.
 
     :raises LoginError: the login has ended before the requests have
     """

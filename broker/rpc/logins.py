@@ -74,8 +74,10 @@ class GrpcLogins:
         listener: str = GRPC_LISTENER,
         counts: LoginCounts | None = None,
     ) -> None:
-        """`submit` carries out commands of the broker itself. `on_login` is called with gRPC's name of the peer, for
-        each call with a valid token.
+        """Prepares to serve logins.
+
+        `submit` carries out commands of the broker itself. `on_login` is called with gRPC's name of the peer, for each
+        call with a valid token.
         """
         self._on_login = on_login
         self._seconds_max = seconds_max
@@ -119,7 +121,7 @@ class GrpcLogins:
         return self._client(context)[0]
 
     def _client(self, context: Context) -> tuple[ClientIdentity, float | None]:
-        """The client, and the seconds until its login ends."""
+        """Returns the client, and the seconds until its login ends."""
         host = client_host(context)
         if context.peer().startswith("unix:"):  # a socket that only the user of the nodes can enter
             return ClientIdentity(is_local_operator=True), None
@@ -167,7 +169,7 @@ class GrpcLogins:
                 del self._under_way[host]
 
     async def _exchange_of(self, message: LoginMessage, settings: SaslConfig, context: Context) -> _Begun:
-        """The login that a message continues, or a new one. Each exchange id is good for one call."""
+        """Returns the login that a message continues, or a new one. Each exchange id is good for one call."""
         now_s = asyncio.get_running_loop().time()
         while self._begun and next(iter(self._begun.values())).ends_s <= now_s:
             self._begun.popitem(last=False)
@@ -184,7 +186,10 @@ class GrpcLogins:
     async def _take(
         self, begun: _Begun, auth_bytes: bytes, settings: SaslConfig, context: Context
     ) -> broker_pb2.LoginResponse:
-        """:raises LoginError: the client is not who it says."""
+        """Answers one message of a login.
+
+        :raises LoginError: the client is not who it says.
+        """
         taken = begun.exchange.take(auth_bytes)
         result = taken if isinstance(taken, Response) else await taken
         if result.refusal is not None:
@@ -265,7 +270,8 @@ class GrpcLogins:
 
     def checker(self, context: Context) -> Callable[[], None]:
         """Returns a cheap function that raises LoginError once the login of a call has ended, for whatever reason."""
-        has_ended, valid_until_ms = self.watch(context), 0.0
+        has_ended = self.watch(context)
+        valid_until_ms = 0.0
 
         def check() -> None:
             nonlocal valid_until_ms
@@ -278,7 +284,10 @@ class GrpcLogins:
 
 
 def _token(context: Context) -> str:
-    """:raises LoginError: the call has none."""
+    """Returns the token of a call.
+
+    :raises LoginError: the call has none.
+    """
     token = bearer_token(context.invocation_metadata())
     if token is None:
         raise LoginError("the client has named no user; set security_protocol=SASL_SSL, and user and password")

@@ -65,7 +65,8 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
             if handler is None:
                 return None
             behaviour = handler.unary_unary or handler.stream_unary or handler.unary_stream or handler.stream_stream
-            is_generator, is_limited = inspect.isasyncgenfunction(behaviour), not name.startswith(_OF_NODES)
+            is_generator = inspect.isasyncgenfunction(behaviour)
+            is_limited = not name.startswith(_OF_NODES)
             method = _Method(handler, behaviour, is_generator, is_limited, name != _PRODUCE_STREAM)
             self._methods[name] = method
         call = _Call(self._memory, method)
@@ -90,7 +91,9 @@ class _Call:
         return await (connection.run_timed(self._serve, context) if self._method.is_limited else self._serve(context))
 
     async def _serve(self, context: Context) -> Any:
-        method, calls, connection = self._method, self._memory.calls, self._connection
+        method = self._method
+        calls = self._memory.calls
+        connection = self._connection
         connection.overhead_bytes += _CALL_OVERHEAD_BYTES
         if not method.is_limited:
             calls.add(connection, connection.user, 1)
@@ -124,7 +127,8 @@ class _Call:
 
         :raises ThrottlingQuotaExceededError: the request does not fit into the share of its user
         """
-        size, connection = len(data), self._connection
+        size = len(data)
+        connection = self._connection
         connection.message_bytes += size
         connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
         if not self._fits(size):
@@ -134,7 +138,9 @@ class _Call:
 
     async def _decompress(self, data: bytes) -> Any:
         """Counts the request while it grows. Those of one user take turns, so they get no more time by being many."""
-        connection, stream, plain = self._connection, zlib.decompressobj(wbits=32 + zlib.MAX_WBITS), bytearray()
+        connection = self._connection
+        stream = zlib.decompressobj(wbits=32 + zlib.MAX_WBITS)
+        plain = bytearray()
         try:
             async with self._memory.decompressing.setdefault(connection.user, asyncio.Lock()):
                 await connection.wait_for_turn()

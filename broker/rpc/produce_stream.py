@@ -48,8 +48,10 @@ class ProduceStream:
         in_flight_max: int,
         count_unsent: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """`admit` returns an awaitable that a request must wait for before it starts, or None. `join` reads the rest of
-        an incomplete request, and begins it. `count_unsent` is told how the memory of waiting responses changes.
+        """Prepares to serve one stream.
+
+        `admit` returns an awaitable that a request must wait for before it starts, or None. `join` reads the rest of an
+        incomplete request, and begins it. `count_unsent` is told how the memory of waiting responses changes.
         """
         self._check = check
         self._admit = admit
@@ -150,7 +152,7 @@ class ProduceStream:
 
 
 def _names_of(request: broker_pb2.ProduceRequest) -> broker_pb2.ProduceRequest:
-    """The parts of a request that its response needs.
+    """Returns the parts of a request that its response needs.
 
     The request itself would keep its records in memory, even if they were cleared.
     """

@@ -43,7 +43,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         self._request_times = request_times
 
     async def Login(self, request: records_pb2.LoginRequest, context: Context) -> records_pb2.LoginResponse:
-        """That of the service Broker, so that clients need no second .proto file."""
+        """Logs in as the service Broker does, so that clients need no second .proto file."""
         step = await self._broker.Login(broker_pb2.LoginRequest(), context)
         return records_pb2.LoginResponse(
             auth_bytes=step.auth_bytes, token=step.token, lifetime_ms=step.lifetime_ms, exchange_id=step.exchange_id
@@ -62,7 +62,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
             await abort_with(context, error)
         if not request.allow_partial and (failure := failure_of(response.records)) is not None:
             status, message, metadata = ending_with(failure.error_code, str(failure))
-            if not all(each.error_code for each in response.records):
+            if not all(record.error_code for record in response.records):
                 status = grpc.StatusCode.ABORTED  # no status that invites a retry, which would write records twice
             await end_call(context, status, message, metadata)
         return response
@@ -82,7 +82,8 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         self, requests: AsyncIterator[records_pb2.TakeJobsRequest], context: Context
     ) -> AsyncIterator[records_pb2.TakeJobsResponse]:
         parts = self._broker.parts
-        caller, timed = self._caller(context), partial(self._timed, "take_jobs")
+        caller = self._caller(context)
+        timed = partial(self._timed, "take_jobs")
         when_done: Any = context.add_done_callback  # the stubs require a class, but grpc accepts any function
         try:
             with parts.callers.streaming(context):
@@ -98,7 +99,10 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
     async def _with_logins(
         self, requests: AsyncIterator[records_pb2.TakeJobsRequest], context: Context
     ) -> AsyncGenerator[records_pb2.TakeJobsRequest, None]:
-        """A stream of jobs can go on with a later login, because a new stream would not have its locks."""
+        """Passes the requests on, and accepts the logins among them.
+
+        A stream of jobs can go on with a later login, because a new stream would not have its locks.
+        """
         logins = self._broker.parts.logins
         async with read(requests) as arriving:
             async for request in arriving:
@@ -107,7 +111,8 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
                 yield request
 
     def _caller(self, context: Context) -> Caller:
-        parts, peer = self._broker.parts, context.peer()
+        parts = self._broker.parts
+        peer = context.peer()
         check_login = (lambda: None) if parts.logins is None else parts.logins.checker(context)
         return Caller(parts.seen_by(context), peer, self._broker.memory.of(peer), check_login)
 

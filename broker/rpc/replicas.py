@@ -95,16 +95,16 @@ class ReplicaCalls(AdminCalls):
         """Answers each partition separately. Needs Delete on the topic."""
         await check_count(context, request.partitions, NAMES_PER_REQUEST_MAX, "partitions")
         wanted = [
-            RecordDeletion(TopicPartition(each.topic, each.partition), each.before_offset)
-            for each in request.partitions
+            RecordDeletion(TopicPartition(asked.topic, asked.partition), asked.before_offset)
+            for asked in request.partitions
         ]
         partitions = self._parts.seen_by(context).partitions
         outcomes = await partitions.delete_records(wanted, limit_wait(request.timeout_ms))
         response = DeleteRecordsResponse()
-        for each, outcome in zip(request.partitions, outcomes, strict=True):
+        for asked, outcome in zip(request.partitions, outcomes, strict=True):
             response.partitions.add(
-                topic=each.topic,
-                partition=each.partition,
+                topic=asked.topic,
+                partition=asked.partition,
                 error_code=outcome.error,
                 low_watermark=NONE_ID if outcome.low_watermark is None else outcome.low_watermark,
             )
@@ -130,12 +130,12 @@ class ReplicaCalls(AdminCalls):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             await abort(context, error, f"{error.message}; that takes {Operation.DELETE.label} on the topic")
         partitions = self._parts.replica_manager.partitions
-        found = partitions.leading(request.topic, None, request.partition, None)
-        if isinstance(found, ErrorCode):
-            await abort(context, found, found.message)
+        leading = partitions.leading(request.topic, None, request.partition, None)
+        if isinstance(leading, ErrorCode):
+            await abort(context, leading, leading.message)
         client.rights.log_change("giving_up_requested", topic=request.topic, partition=request.partition)
         try:
-            given_up = await partitions.repairs.give_up(found[0], force=request.force)
+            given_up = await partitions.repairs.give_up(leading[0], force=request.force)
         except KafkaError as failure:
             await abort_with(context, failure)
         response = GiveUpDamagedResponse()
@@ -146,12 +146,14 @@ class ReplicaCalls(AdminCalls):
 
 async def digest_replica(partitions: Partitions, request: DigestReplicaRequest) -> DigestReplicaResponse:
     """Reads this broker's replica, whether it leads or not."""
-    partition, topic_id = partitions.get(request.topic, request.partition), optional_topic_id(request.topic_id)
+    partition = partitions.get(request.topic, request.partition)
+    topic_id = optional_topic_id(request.topic_id)
     if partition is None or topic_id not in (None, partition.topic_id_partition.topic_id):
         return DigestReplicaResponse(error_code=partitions.why_absent(request.topic, topic_id, request.partition))
     log = partition.log
     try:
-        high_watermark, last_stable_offset = partition.high_watermark, partition.last_stable_offset
+        high_watermark = partition.high_watermark
+        last_stable_offset = partition.last_stable_offset
         response = await LogDigest(log, request, last_stable_offset if request.by_record else high_watermark).read()
     except KafkaError as error:
         return DigestReplicaResponse(error_code=error.error_code, error_message=str(error))

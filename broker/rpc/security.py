@@ -45,8 +45,8 @@ class SecurityCalls(AdminCalls):
             wanted = AccessControlFilter.from_message(request.filter)
         except ValueError as error:
             await abort(context, ErrorCode.INVALID_REQUEST, str(error))
-        found = self._image().access_rules.matching(wanted)
-        return broker_pb2.DescribeAclsResponse(entries=[entry.to_message() for entry in found])
+        entries = self._image().access_rules.matching(wanted)
+        return broker_pb2.DescribeAclsResponse(entries=[entry.to_message() for entry in entries])
 
     async def DescribeUserScramCredentials(
         self, _: broker_pb2.DescribeUserScramCredentialsRequest, context: Context
@@ -56,16 +56,18 @@ class SecurityCalls(AdminCalls):
         return broker_pb2.DescribeUserScramCredentialsResponse(
             credentials=[
                 broker_pb2.UserScramCredential(
-                    user=each.user, mechanism=int(each.mechanism), iterations=each.iterations
+                    user=credential.user, mechanism=int(credential.mechanism), iterations=credential.iterations
                 )
-                for each in self._image().scram_credentials.values()
+                for credential in self._image().scram_credentials.values()
             ]
         )
 
     async def ExportScramCredentials(
         self, request: broker_pb2.ExportScramCredentialsRequest, context: Context
     ) -> broker_pb2.ExportScramCredentialsResponse:
-        """What Apache Kafka keeps in its metadata log, where only its nodes can read it.
+        """Returns the stored SCRAM keys.
+
+        Apache Kafka keeps them in its metadata log, where only its nodes can read them.
 
         It tells no password, but whoever has it can try passwords without being noticed, and pretend to be a broker.
         """
@@ -78,9 +80,11 @@ class SecurityCalls(AdminCalls):
         if not (logins is not None and logins.security.tls is not None) and not _is_on_this_machine(client.host):
             await abort(context, ErrorCode.INVALID_REQUEST, "others could read them on the network; connect with TLS")
         credentials = self._image().scram_credentials
-        found = [credentials[key] for key in product(request.users, ScramMechanism) if key in credentials]
-        authorizer.log_export(client, len(found))
-        return broker_pb2.ExportScramCredentialsResponse(credentials=[each.to_message() for each in found])
+        exported = [credentials[key] for key in product(request.users, ScramMechanism) if key in credentials]
+        authorizer.log_export(client, len(exported))
+        return broker_pb2.ExportScramCredentialsResponse(
+            credentials=[credential.to_message() for credential in exported]
+        )
 
     async def DescribeClientQuotas(
         self, _: broker_pb2.DescribeClientQuotasRequest, context: Context
@@ -98,12 +102,16 @@ class SecurityCalls(AdminCalls):
     async def AlterUserScramCredentials(
         self, request: broker_pb2.AlterUserScramCredentialsRequest, context: Context
     ) -> broker_pb2.AlterUserScramCredentialsResponse:
-        """Only the keys that are derived from a salted password go to the controllers and into their journal."""
+        """Sets and deletes SCRAM credentials.
+
+        Only the keys that are derived from a salted password go to the controllers and into their journal.
+        """
         await check_count(context, request.upsertions, USERS_PER_REQUEST_MAX, "users")
         command = AlterScramCredentialsCommand(
             upsertions=map(_derived, request.upsertions),
             deletions=[
-                security_pb2.ScramCredential(user=each.user, mechanism=each.mechanism) for each in request.deletions
+                security_pb2.ScramCredential(user=deletion.user, mechanism=deletion.mechanism)
+                for deletion in request.deletions
             ],
         )
         response = await self._submit(Command(alter_scram_credentials=command), request, context)
@@ -111,19 +119,23 @@ class SecurityCalls(AdminCalls):
 
     async def DescribeRights(self, request: DescribeRightsRequest, context: Context) -> DescribeRightsResponse:
         """Lets a program such as the schema registry apply the cluster's ACLs to its own clients."""
-        caller, authorizer = self._parts.seen_by(context), self._parts.authorizer
+        caller = self._parts.seen_by(context)
+        authorizer = self._parts.authorizer
         if request.ListFields() and not caller.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         await check_count(context, request.rights, RIGHTS_PER_REQUEST_MAX, "rights")
         try:
             client = self._client_in(request) or caller.client
-            allowed = [authorizer.would_allow(client, *_right(each)) for each in request.rights]
+            allowed = [authorizer.would_allow(client, *_right(right)) for right in request.rights]
         except (ValueError, LoginError) as error:
             await abort(context, ErrorCode.INVALID_REQUEST, str(error))
         return DescribeRightsResponse(principal=client.principal, allowed=allowed, has_authorizer=authorizer.enabled)
 
     def _client_in(self, request: DescribeRightsRequest) -> ClientIdentity | None:
-        """:raises ValueError, LoginError: the request names no valid client"""
+        """Returns the client that the request asks about.
+
+        :raises ValueError, LoginError: the request names no valid client
+        """
         if max(len(request.principal), len(request.host)) > _NAME_LENGTH_MAX:
             raise ValueError(f"the principal and the host may have at most {_NAME_LENGTH_MAX} characters")
         if len(request.certificate) > _CLIENT_BYTES_MAX:
@@ -136,7 +148,7 @@ class SecurityCalls(AdminCalls):
 
 
 def _is_on_this_machine(host: str) -> bool:
-    """An empty one is that of a socket in the file system."""
+    """Returns True for a loopback address, and for an empty one, which a socket in the file system has."""
     try:
         return not host or ip_address(host).is_loopback
     except ValueError:
@@ -155,7 +167,10 @@ def _derived(upsertion: broker_pb2.UserScramCredentialUpsertion) -> security_pb2
 
 
 def _right(right: DescribeRightsRequest.Right) -> tuple[Operation, ResourceType, str | None]:
-    """:raises ValueError: an unknown number, or a name that is too long"""
+    """Decodes a right that a client asks about.
+
+    :raises ValueError: an unknown number, or a name that is too long
+    """
     if len(right.resource_name) > _NAME_LENGTH_MAX:
         raise ValueError(f"the name of a resource may have at most {_NAME_LENGTH_MAX} characters")
     name = right.resource_name if right.HasField("resource_name") else None

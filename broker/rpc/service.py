@@ -177,7 +177,7 @@ class BrokerService(
             stream.end()
 
     def entries_max(self, context: Context) -> int:
-        """How many entries the requests of a call may have. See `entry_guard.py`."""
+        """Returns how many entries the requests of a call may have. See `entry_guard.py`."""
         return self._parts.seen_by(context).entries_max()
 
     async def Login(self, request: broker_pb2.LoginRequest, context: Context) -> broker_pb2.LoginResponse:
@@ -248,7 +248,7 @@ class BrokerService(
     def _admit(
         self, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
     ) -> Awaitable[None] | None:
-        """What must be waited for before a request begins: the client's quota, and then memory for its batches."""
+        """Returns what a request must wait for: the client's quota, and then memory for its batches."""
         throttle = client.throttle
         if throttle is None:
             return self._wait_for_capacity(client.partitions, request)
@@ -257,7 +257,10 @@ class BrokerService(
     def _wait_for_capacity(
         self, partitions: ClientPartitions, request: broker_pb2.ProduceRequest
     ) -> Awaitable[None] | None:
-        """If too many batches wait to be prepared, a user with few of them need not wait for the others."""
+        """Returns what a request must wait for, if anything.
+
+        If too many batches wait to be prepared, a user with few of them need not wait for the others.
+        """
         unprepared = self.memory.unprepared
         if unprepared.total > 2 * unprepared.held_by(partitions.owner) and unprepared.available(partitions.owner) > 0:
             return None
@@ -298,7 +301,7 @@ class BrokerService(
         )
 
     def _appender_for(self, client: ClientView, _: Context, /) -> Append:
-        """What starts the requests of one call. A test cluster puts its faults in between."""
+        """Returns the function that starts the requests of one call. A test cluster puts its faults in between."""
         return partial(self._start_produce, client.partitions)
 
     def _start_produce(
@@ -310,7 +313,7 @@ class BrokerService(
         outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction)
         if not isinstance(outcomes, list):
             if partitions.holds(admitted, transaction):
-                self.memory.unprepared.set(outcomes, partitions.owner, sum(len(each.records) for each in admitted))
+                self.memory.unprepared.set(outcomes, partitions.owner, sum(len(batch.records) for batch in admitted))
                 outcomes.add_done_callback(self.memory.unprepared.release)
             return outcomes
         done: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
@@ -344,7 +347,8 @@ class BrokerService(
                 context, ErrorCode.INVALID_REQUEST, f"a request may name {PARTITIONS_PER_REQUEST_MAX} partitions"
             )
         client = self._parts.seen_by(context)
-        peer, throttle = context.peer(), client.throttle
+        peer = context.peer()
+        throttle = client.throttle
         max_bytes = max(0, min(request.max_bytes, FETCH_BYTES_MAX))
         if throttle is not None:
             max_bytes = await throttle.before_fetch(peer, max_bytes)
@@ -410,7 +414,8 @@ class BrokerService(
     ) -> broker_pb2.ListOffsetsResponse:
         await check_count(context, request.partitions, NAMES_PER_REQUEST_MAX, "partitions")
         read_committed = request.isolation_level == broker_pb2.READ_COMMITTED
-        response, time_slice = broker_pb2.ListOffsetsResponse(), TimeSlice()
+        response = broker_pb2.ListOffsetsResponse()
+        time_slice = TimeSlice()
         client = self._parts.seen_by(context)
         for partition in request.partitions:
             outcome = await client.partitions.list_offset(
@@ -444,7 +449,8 @@ class BrokerService(
         partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)
         if partition is None or not partition.config.tiered:
             return None
-        start, record = partition.start_offset, partition.remote
+        start = partition.start_offset
+        record = partition.remote
         return broker_pb2.PartitionTiers(
             start_offset=start, uploaded_end_offset=max(start, record.end_offset), bucket_bytes=record.size_bytes
         )

@@ -18,7 +18,7 @@ class ShareOffsetCalls(GroupCalls):
         self, request: pb.DescribeShareGroupOffsetsRequest, context: Context
     ) -> pb.DescribeShareGroupOffsetsResponse:
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
-        named = list(dict.fromkeys((each.topic, each.partition) for each in request.partitions))
+        named = list(dict.fromkeys((asked.topic, asked.partition) for asked in request.partitions))
         result = await self._parts.seen_by(context).share_offsets.describe(
             request.group_id, None if request.all_partitions else named, with_progress=not request.with_ranges
         )
@@ -26,7 +26,9 @@ class ShareOffsetCalls(GroupCalls):
             error_code=result.error,
             error_message=result.message,
             partitions=[
-                _described(each, request.with_ranges) for each in result.partitions if each.is_known or each.error
+                _described(partition, request.with_ranges)
+                for partition in result.partitions
+                if partition.is_known or partition.error
             ],
         )
 
@@ -37,9 +39,9 @@ class ShareOffsetCalls(GroupCalls):
         try:
             resets = [
                 PartitionReset(
-                    each.topic, each.partition, _snapshot(each.snapshot) if each.HasField("snapshot") else None
+                    asked.topic, asked.partition, _snapshot(asked.snapshot) if asked.HasField("snapshot") else None
                 )
-                for each in request.partitions
+                for asked in request.partitions
             ]
         except ValueError as error:
             await abort(context, ErrorCode.INVALID_REQUEST, str(error))
@@ -48,8 +50,8 @@ class ShareOffsetCalls(GroupCalls):
             error_code=result.error,
             error_message=result.message,
             partitions=[
-                PartitionOutcome(topic=each.topic, partition=each.partition, error_code=error, error_message=message)
-                for each, (error, message) in zip(resets, result.outcomes, strict=False)
+                PartitionOutcome(topic=reset.topic, partition=reset.partition, error_code=error, error_message=message)
+                for reset, (error, message) in zip(resets, result.outcomes, strict=False)
             ],
         )
 
@@ -69,22 +71,27 @@ class ShareOffsetCalls(GroupCalls):
         )
 
 
-def _described(each: DescribedPartition, with_ranges: bool) -> pb.SharePartitionOffsets:
-    message = pb.SharePartitionOffsets(topic=each.topic, partition=each.partition, error_code=each.error)
-    if each.snapshot is not None:
-        ranges = [pb.ShareRange(**one._asdict()) for one in each.snapshot.ranges] if with_ranges else []
-        message.snapshot.CopyFrom(pb.ShareSnapshot(start_offset=each.snapshot.start_offset, ranges=ranges))
-    if each.progress is not None:
-        message.progress.CopyFrom(pb.ShareProgress(**each.progress._asdict()))
+def _described(described: DescribedPartition, with_ranges: bool) -> pb.SharePartitionOffsets:
+    message = pb.SharePartitionOffsets(topic=described.topic, partition=described.partition, error_code=described.error)
+    if described.snapshot is not None:
+        ranges = (
+            [pb.ShareRange(**state_range._asdict()) for state_range in described.snapshot.ranges] if with_ranges else []
+        )
+        message.snapshot.CopyFrom(pb.ShareSnapshot(start_offset=described.snapshot.start_offset, ranges=ranges))
+    if described.progress is not None:
+        message.progress.CopyFrom(pb.ShareProgress(**described.progress._asdict()))
     return message
 
 
 def _snapshot(message: pb.ShareSnapshot) -> Snapshot:
-    """:raises ValueError: a state is unknown"""
+    """Converts a message to a snapshot.
+
+    :raises ValueError: a state is unknown
+    """
     return Snapshot(
         message.start_offset,
         tuple(
-            StateRange(each.first_offset, each.last_offset, RecordState(each.state), each.delivery_count)
-            for each in message.ranges
+            StateRange(span.first_offset, span.last_offset, RecordState(span.state), span.delivery_count)
+            for span in message.ranges
         ),
     )

@@ -18,7 +18,8 @@ async def while_logged_in(turn: Awaitable[None], check_login: Callable[[], objec
 
     :raises LoginError: from `check_login`. The client loses its place, and sends the request again.
     """
-    waiting, now_s = asyncio.ensure_future(turn), asyncio.get_running_loop().time
+    waiting = asyncio.ensure_future(turn)
+    now_s = asyncio.get_running_loop().time
     valid_s = now_s()
     try:
         while not (await asyncio.wait({waiting}, timeout=LOOK_MS / 1000))[0]:

@@ -130,7 +130,8 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             )
         except InvalidTopicRegexError as error:
             await abort(context, ErrorCode.INVALID_REGULAR_EXPRESSION, str(error))
-        response, time_slice = broker_pb2.ListTransactionsResponse(error_code=listed.error), TimeSlice()
+        response = broker_pb2.ListTransactionsResponse(error_code=listed.error)
+        time_slice = TimeSlice()
         response.unknown_states.extend(listed.unknown_states)
         for transaction in listed.transactions:
             response.transactions.add(
@@ -147,7 +148,8 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         await check_count(context, request.transactional_ids, IDS_PER_REQUEST_MAX, "transactional ids")
         client = self._parts.seen_by(context).transactions
         described = await client.describe(tuple(dict.fromkeys(request.transactional_ids)))
-        response, time_slice = broker_pb2.DescribeTransactionsResponse(), TimeSlice()
+        response = broker_pb2.DescribeTransactionsResponse()
+        time_slice = TimeSlice()
         for transaction in described:
             response.transactions.append(_described(transaction))
             await time_slice.pause()
@@ -157,13 +159,15 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         self, request: broker_pb2.DescribeProducersRequest, context: Context
     ) -> broker_pb2.DescribeProducersResponse:
         await check_count(context, request.partitions, IDS_PER_REQUEST_MAX, "partitions")
-        wanted = [TopicPartition(each.topic, each.partition) for each in request.partitions]
-        response, time_slice, left = broker_pb2.DescribeProducersResponse(), TimeSlice(), PRODUCERS_PER_RESPONSE_MAX
+        wanted = [TopicPartition(asked.topic, asked.partition) for asked in request.partitions]
+        response = broker_pb2.DescribeProducersResponse()
+        time_slice = TimeSlice()
+        left = PRODUCERS_PER_RESPONSE_MAX
         client = self._parts.seen_by(context)
         if not wanted:  # all with an open transaction, but for topics that the client may not know of
             wanted = self._parts.replica_manager.with_open_transactions()
-            readable = client.rights.topics(Operation.READ, (each.topic for each in wanted), audited=False)
-            wanted = [each for each in wanted if each.topic in readable]
+            readable = client.rights.topics(Operation.READ, (partition.topic for partition in wanted), audited=False)
+            wanted = [partition for partition in wanted if partition.topic in readable]
         for topic_partition in wanted:
             described = await _producers_of(client.partitions, topic_partition, open_only=not request.partitions)
             left -= len(described.producers)
@@ -195,7 +199,10 @@ async def _listen(
     session: ProducerSession,
     heartbeats: AsyncIterator[broker_pb2.ProducerHeartbeat],
 ) -> None:
-    """:raises LoginError: the client's login has ended"""
+    """Records the heartbeats of a session.
+
+    :raises LoginError: the client's login has ended
+    """
     try:
         async for _ in heartbeats:
             transactions.record_heartbeat(session)
@@ -207,7 +214,7 @@ async def _listen(
 async def _producers_of(
     partitions: ClientPartitions, topic_partition: TopicPartition, *, open_only: bool
 ) -> broker_pb2.PartitionProducers:
-    """The producers of a partition that this broker leads."""
+    """Returns the producers of a partition that this broker leads."""
     result = broker_pb2.PartitionProducers(topic=topic_partition.topic, partition=topic_partition.partition)
     for read_committed in (False, True):
         end = await partitions.list_offset(topic_partition, LATEST_TIMESTAMP, None, read_committed)
@@ -218,12 +225,12 @@ async def _producers_of(
             result.last_stable_offset = end.offset or 0
         else:
             result.high_watermark = end.offset or 0
-    found = partitions.active_producers(topic_partition)
-    if isinstance(found, ErrorCode):
-        result.error_code = found
+    producers = partitions.active_producers(topic_partition)
+    if isinstance(producers, ErrorCode):
+        result.error_code = producers
         return result
     time_slice = TimeSlice()
-    for producer_id, entry in found:
+    for producer_id, entry in producers:
         if open_only and entry.transaction_start is None:
             continue
         result.producers.add(
@@ -270,7 +277,7 @@ def _described(transaction: TransactionDescription) -> broker_pb2.DescribedTrans
         producer_id=transaction.producer_id,
         producer_epoch=transaction.producer_epoch,
         partitions=[
-            TopicPartitionReference(topic=each.topic, partition=each.partition) for each in transaction.partitions
+            TopicPartitionReference(topic=name.topic, partition=name.partition) for name in transaction.partitions
         ],
         client_id=transaction.client_id,
         client_host=transaction.client_host,

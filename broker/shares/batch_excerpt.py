@@ -38,9 +38,11 @@ class BatchExcerpts:
         return len(self.batch) + len(self._records) + self._positions.itemsize * self.header.record_count
 
     def excerpt(self, first_offset: int, last_offset: int) -> bytes:
-        """A batch with at least these records: the whole one, unless one without compression is smaller."""
-        header, records = self.header, self._records
-        first, last = first_offset - header.base_offset, last_offset - header.base_offset
+        """Returns a batch with at least these records: the whole one, unless one without compression is smaller."""
+        header = self.header
+        records = self._records
+        first = first_offset - header.base_offset
+        last = last_offset - header.base_offset
         try:
             self._find_up_to(last + 1)
             start, end = self._positions[first], self._positions[last + 1]
@@ -53,7 +55,8 @@ class BatchExcerpts:
         return signed_batch(plain, records[start:end])
 
     def _find_up_to(self, index: int) -> None:
-        records, positions = self._records, self._positions
+        records = self._records
+        positions = self._positions
         position = positions[-1]
         for _ in range(index + 1 - len(positions)):
             # Each record begins with its length as a zigzag varint. Most have one or two bytes, and a call is slow.

@@ -49,8 +49,11 @@ class ShareContext:
         clock: Clock,
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """`settings` returns the same object for a group until they change. `on_fatal` is called after a bug.
-        `forwarder` writes dead letters, `submit` creates their topics, and `authorizer` checks who may ask for that."""
+        """Collects what the share partitions of a broker need.
+
+        `settings` returns the same object for a group until they change. `on_fatal` is called after a bug. `forwarder`
+        writes dead letters, `submit` creates their topics, and `authorizer` checks who may ask for that.
+        """
         self._on_fatal = on_fatal
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._log = BoundedLog(logger)
@@ -82,7 +85,8 @@ class ShareContext:
     def count_response(self, size_bytes: int) -> None:
         """Counts a large response at once, so that members served in the same moment do not each read a large batch."""
         if size_bytes > USUAL_BATCH_BYTES_MAX:
-            key, responses = object(), self.replicas.large_responses
+            key = object()
+            responses = self.replicas.large_responses
             responses.hold(key, size_bytes, lambda: None)
             asyncio.get_running_loop().call_later(_HAND_OVER_SECONDS, responses.release, key)
 

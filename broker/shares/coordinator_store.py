@@ -38,7 +38,7 @@ class CoordinatorStore:
     def __init__(
         self, coordinator_of: Callable[[str], BrokerId | None], ask: AskBroker, write_here: WriteHere, clock: Clock
     ) -> None:
-        """`coordinator_of` takes a group id, and returns None while the group has no coordinator."""
+        """Creates the store. `coordinator_of` takes a group id, and returns None while the group has no coordinator."""
         self._coordinator_of = coordinator_of
         self._ask = ask
         self._write_here = write_here
@@ -57,7 +57,9 @@ class CoordinatorStore:
         return LoadedState(answer.state_epoch, decode_snapshot(answer.snapshot))
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        encoded = [(name, epoch, sequence, encode_snapshot(it), base) for name, epoch, sequence, it, base in writes]
+        encoded = [
+            (name, epoch, sequence, encode_snapshot(snapshot), base) for name, epoch, sequence, snapshot, base in writes
+        ]
         # Each acknowledgement waits for a write. A request to this very broker would cost more than the append.
         errors = await self._write_here(group_id, encoded)
         return errors if _TRY_AGAIN.isdisjoint(errors) else await self._send(group_id, encoded)
@@ -82,7 +84,8 @@ class CoordinatorStore:
         return ErrorCode.of(answer.error_code)
 
     async def _call(self, request: ShareStateRequest) -> Sequence[SharePartitionResponse]:
-        ends_ms, pause_ms = self._clock.monotonic_ms() + _CALL_MS, _PAUSE_MS_MIN
+        ends_ms = self._clock.monotonic_ms() + _CALL_MS
+        pause_ms = _PAUSE_MS_MIN
         while (answers := await self._attempt(request)) is None:
             if self._clock.monotonic_ms() + pause_ms >= ends_ms:
                 logger.info("share_state_not_available group=%s waited_ms=%d", request.group_id, _CALL_MS)
@@ -93,7 +96,7 @@ class CoordinatorStore:
         return answers
 
     async def _attempt(self, request: ShareStateRequest) -> Sequence[SharePartitionResponse] | None:
-        """None if no coordinator has decided."""
+        """Sends the request once. Returns the answers, or None if no coordinator has decided."""
         broker_id = self._coordinator_of(request.group_id)
         if broker_id is None:
             return None

@@ -74,7 +74,10 @@ class DeadLetterWriter:
         on_problem: Callable[[Partition], None],
         timeout_factor: float,
     ) -> None:
-        """`on_change` is called after records were archived, and `on_problem` when `problem` has changed."""
+        """Creates the writer for one share partition.
+
+        `on_change` is called after records were archived, and `on_problem` when `problem` has changed.
+        """
         self._partition = partition
         self._state = state
         self._settings = settings
@@ -108,7 +111,8 @@ class DeadLetterWriter:
 
     async def _write(self, core: SharePartition) -> str:
         """Writes what it can. Returns why some letters must wait; "" if none does."""
-        name, image = self._topic_name, self._forwarder.image()
+        name = self._topic_name
+        image = self._forwarder.image()
         if name == self._origin.topic:
             self._skip_letters(core)
             return ""
@@ -136,7 +140,10 @@ class DeadLetterWriter:
         return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
 
     def _skip_letters(self, core: SharePartition) -> None:
-        """The group reads its own dead-letter topic. The records are there already, and new letters would loop."""
+        """Archives records without dead letters, for a group that reads its own dead-letter topic.
+
+        The records are there already, and new letters would loop.
+        """
         for first_offset, last_offset, _, _ in core.dead_letter_ranges():
             logger.info("dead_letters_failed_again origin=%s offsets=%d-%d", self._origin, first_offset, last_offset)
             core.archived(first_offset, last_offset)
@@ -153,8 +160,11 @@ class DeadLetterWriter:
             raise error_for(outcome.error_code, outcome.error_message)
 
     def _forget_refusals(self, core: SharePartition, config: TopicConfig) -> None:
-        """A copy that is too large is not read again until something has changed. One that should have fitted is: the
-        topic's leader may have learned of a higher limit later than this broker."""
+        """Forgets which copies were too large, if they may fit now.
+
+        A copy that is too large is not read again until something has changed. One that should have fitted is: the
+        topic's leader may have learned of a higher limit later than this broker.
+        """
         if config != self._refused_by or not self._settings().errors_deadletterqueue_copy_record_enable:
             self._too_large.clear()
         self._refused_by = config
@@ -193,13 +203,15 @@ class DeadLetterWriter:
     async def _write_batches(self, core: SharePartition, topic: TopicImage, config: TopicConfig) -> None:
         target = TopicIdPartition(topic.topic_id, self._origin.partition % len(topic.partitions))
         bytes_max = config.batch_bytes_max
-        builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._clock.wall_ms()
+        builder = new_builder(min(bytes_max, _BATCH_BYTES))
+        now_ms = self._clock.wall_ms()
         offsets: list[int] = []
         async with aclosing(self._letters(core)) as letters:
             async for offset, *content in letters:
                 if builder.append(len(offsets), now_ms, *content) is None:
                     await self._append(core, target, builder, offsets, bytes_max)
-                    builder, offsets = new_builder(min(bytes_max, _BATCH_BYTES)), []
+                    builder = new_builder(min(bytes_max, _BATCH_BYTES))
+                    offsets = []
                     builder.append(0, now_ms, *content)
                 offsets.append(offset)
         if offsets:

@@ -28,7 +28,10 @@ class DeadLetter(NamedTuple):
 
 
 def dead_letter(origin: Origin, offset: int, delivery_count: int, reason: str, copy: Record | str = "") -> DeadLetter:
-    """`copy` is the record, or the reason why it cannot be copied, or empty if the group wants no copies."""
+    """Builds a dead letter.
+
+    `copy` is the record, or the reason why it cannot be copied, or empty if the group wants no copies.
+    """
     record = Record() if isinstance(copy, str) else copy
     headers = letter_headers(
         [(header.key, header.value if header.HasField("value") else None) for header in record.headers],

@@ -18,7 +18,7 @@ class DeliveryRules(NamedTuple):
 
 
 def backoff_ms(rules: DeliveryRules, offset: int, attempt: int) -> int:
-    """The pause after a failed attempt. Jitter takes up to a fifth off, so the settings stay upper bounds."""
+    """Returns the pause after a failed attempt. Jitter takes up to a fifth off, so the settings stay upper bounds."""
     first_ms = rules.retry_backoff_ms
     pause_ms = min(first_ms << min(attempt - 1, 30), max(rules.retry_backoff_max_ms, first_ms))
     if rules.jitter_seed is None:

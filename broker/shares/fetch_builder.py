@@ -40,7 +40,7 @@ class ShareFetchBuilder:
         return self._demand.max_records < 1 or (self.size_bytes > 0 and self._left_bytes <= 0)
 
     def finds(self, partitions: Sequence[LedPartition], min_bytes: int) -> bool:
-        """True if these partitions have this many bytes for the member. Acquires nothing."""
+        """Returns True if these partitions have this many bytes for the member. Acquires nothing."""
         for led in partitions:
             if (offset := led.next_offset(self._demand, self._now_ms)) is not None:
                 min_bytes -= led.reader.ready_bytes(offset, min_bytes)
@@ -54,9 +54,11 @@ class ShareFetchBuilder:
         """
         ranges: list[AcquiredRange] = []
         batches: list[Buffer] = []
-        error, reads_left = ErrorCode.NONE, EMPTY_READS_MAX
+        error = ErrorCode.NONE
+        reads_left = EMPTY_READS_MAX
         while reads_left and not self.is_full and (offset := led.next_offset(self._demand, self._now_ms)) is not None:
-            demand, core = self._demand, led.state.core
+            demand = self._demand
+            core = led.state.core
             assert core is not None
             count = min(demand.max_records, core.rules.max_record_locks)
             read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not self.size_bytes)

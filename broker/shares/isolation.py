@@ -20,7 +20,7 @@ _WEIGHTS: Final = (1.0, 1 / 32, 1 / 128)
 
 
 def weight_of(delivery_count: int, limit: int) -> float:
-    """The least weight of a record that has failed this often."""
+    """Returns the least weight of a record that has failed this often."""
     later_attempts = max(limit - delivery_count - 1, 0)
     return _WEIGHTS[later_attempts] if delivery_count and later_attempts < len(_WEIGHTS) else 0.0
 
@@ -34,7 +34,10 @@ def weight_after_crash(weight: float, held: int) -> float:
 
 
 def load_of(held: Status, limit: int) -> float:
-    """What a held record weighs. During the last attempt of a suspect, a member has no room even for new records."""
+    """Returns what a held record weighs.
+
+    During the last attempt of a suspect, a member has no room even for new records.
+    """
     if not held.is_suspect:
         return 0.0
     return 2.0 if held.delivery_count >= limit else held.weight

@@ -30,9 +30,9 @@ class LeaderAnswers:
         self._image = image
 
     async def start(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
-        """The offset of the first record that belongs to the group; the end of the log if there is none yet."""
-        found = await self._start(partition_of(request), request)
-        return SharePartitionResponse(error_code=found) if isinstance(found, ErrorCode) else found
+        """Returns the offset of the first record that belongs to the group; the end of the log if there is none yet."""
+        start_offset = await self._start(partition_of(request), request)
+        return SharePartitionResponse(error_code=start_offset) if isinstance(start_offset, ErrorCode) else start_offset
 
     async def _start(
         self, partition: TopicIdPartition, request: SharePartitionRequest
@@ -40,7 +40,8 @@ class LeaderAnswers:
         name = self._image().topic_names.get(partition.topic_id)
         if name is None:
             return ErrorCode.UNKNOWN_TOPIC_ID
-        named, replicas = TopicPartition(name, partition.partition), self._replicas
+        named = TopicPartition(name, partition.partition)
+        replicas = self._replicas
         offsets: list[int | None] = []
         # Read the end first, so that a record appended during the timestamp search comes after it.
         for timestamp in dict.fromkeys((min(request.timestamp, LATEST_TIMESTAMP), request.timestamp)):
@@ -60,14 +61,14 @@ class LeaderAnswers:
 
     async def progress(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         stored = decode_snapshot(request.snapshot)
-        found = self._manager.progress(group_id, partition_of(request), stored)
-        if isinstance(found, ErrorCode):
-            return SharePartitionResponse(error_code=found)
-        is_expiring = found.lag > 0 and await self._is_expiring(partition_of(request), found.start_offset)
-        return SharePartitionResponse(progress=progress_message(found._replace(is_expiring=is_expiring)))
+        progress = self._manager.progress(group_id, partition_of(request), stored)
+        if isinstance(progress, ErrorCode):
+            return SharePartitionResponse(error_code=progress)
+        is_expiring = progress.lag > 0 and await self._is_expiring(partition_of(request), progress.start_offset)
+        return SharePartitionResponse(progress=progress_message(progress._replace(is_expiring=is_expiring)))
 
     async def _is_expiring(self, partition: TopicIdPartition, offset: int) -> bool:
-        """True if all records up to this offset have reached half of the topic's retention."""
+        """Returns True if all records up to this offset have reached half of the topic's retention."""
         named = TopicPartition(self._image().topic_names.get(partition.topic_id, ""), partition.partition)
         replica = self._replicas.partitions.get(*named)
         if replica is None or not replica.log.applies_retention:

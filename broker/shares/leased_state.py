@@ -59,7 +59,10 @@ class LeasedState:
         is_confirmed: Callable[[LeaderReplica], Awaitable[bool]],
         on_change: Callable[[], None],
     ) -> None:
-        """`is_confirmed` checks that this broker still leads. `on_change` runs after a load, a check or a write."""
+        """Creates the state, which is not loaded yet.
+
+        `is_confirmed` checks that this broker still leads. `on_change` runs after a load, a check or a write.
+        """
         self._group_id = group_id
         self._partition = partition
         self._store = store
@@ -89,18 +92,19 @@ class LeasedState:
         return self._asking is not None
 
     def doubt(self) -> None:
-        """Nothing is delivered until the coordinator has answered a request that begins after this call."""
+        """Stops deliveries until the coordinator has answered a request that begins after this call."""
         self._is_in_doubt = True
-        self.error, self.retry_ms = ErrorCode.NONE, 0
+        self.error = ErrorCode.NONE
+        self.retry_ms = 0
 
     def loaded(self, leader: LeaderReplica, now_ms: int) -> SharePartition | None:
-        """The state, unless it is missing or in doubt. Then the coordinator is asked."""
+        """Returns the state, unless it is missing or in doubt. Then the coordinator is asked."""
         if self._is_in_doubt and self._asking is None and now_ms >= self.retry_ms:
             self._asking = self._spawn(self._ask(leader))
         return self.core if self._asking is None and not self._is_in_doubt else None
 
     def is_leased(self, leader: LeaderReplica, now_ms: int) -> bool:
-        """True if records may be delivered now. Otherwise the coordinator is asked."""
+        """Returns True if records may be delivered now. Otherwise the coordinator is asked."""
         if now_ms > self._lease_end_ms and self._asking is None:
             self._is_in_doubt = True
         return self.loaded(leader, now_ms) is not None
@@ -119,7 +123,9 @@ class LeasedState:
             self._pause_ms = min(max(2 * self._pause_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)
             self.retry_ms = now_ms + self._pause_ms
         else:
-            self._pause_ms, self.retry_ms, self._lease_end_ms = 0, 0, began_ms + self._lease_ms
+            self._pause_ms = 0
+            self.retry_ms = 0
+            self._lease_end_ms = began_ms + self._lease_ms
         self._changed()
 
     def _note_round_trip(self, began_ms: int) -> None:
@@ -129,15 +135,18 @@ class LeasedState:
         """
         if began_ms < self._noted_at_ms:  # one pause may have delayed both
             return
-        self._noted_at_ms, previous_ms = self._clock.monotonic_ms(), self._round_trip_ms
+        self._noted_at_ms = self._clock.monotonic_ms()
+        previous_ms = self._round_trip_ms
         self._round_trip_ms = self._noted_at_ms - began_ms
         took_ms = min(self._round_trip_ms, previous_ms)
-        needed_ms, before_ms = min(_LEASE_ROUND_TRIPS * took_ms, TIMEOUT_MS_MAX), self._wanted_lease_ms
+        needed_ms = min(_LEASE_ROUND_TRIPS * took_ms, TIMEOUT_MS_MAX)
+        before_ms = self._wanted_lease_ms
         wanted_ms = max(needed_ms, LEASE_MS)
         if self.core is None or wanted_ms == before_ms or before_ms <= 2 * needed_ms <= 4 * before_ms:
             return
         _log.info("share_lease_changed group=%r partition=%s lease_ms=%d", self._group_id, self._partition, wanted_ms)
-        self._wanted_lease_ms, self._lease_ms = wanted_ms, min(self._lease_ms, wanted_ms)
+        self._wanted_lease_ms = wanted_ms
+        self._lease_ms = min(self._lease_ms, wanted_ms)
         self._lease_end_ms = min(self._lease_end_ms, self._clock.monotonic_ms() + wanted_ms)
         self.core.store_again()  # with a new sequence, because the coordinator ignores a write that it has had
 
@@ -174,16 +183,19 @@ class LeasedState:
             core.truncate(end_offset)
             core.configure(self.rules)
         self._lease_ms = self._wanted_lease_ms = LEASE_MS
-        self.core, self.state_epoch, self.error = core, loaded.state_epoch, ErrorCode.NONE
+        self.core = core
+        self.state_epoch = loaded.state_epoch
+        self.error = ErrorCode.NONE
         return ErrorCode.NONE
 
     def drop(self, error: ErrorCode) -> None:
         """Forgets the state with its locks. Acknowledgements that wait for a write fail with this error."""
-        self.core, self._is_in_doubt = None, True
+        self.core = None
+        self._is_in_doubt = True
         self._answer(list(self._unstored), error)
 
     def close(self, error: ErrorCode) -> None:
-        """Like `drop`, but permanent."""
+        """Drops the state permanently; see `drop`."""
         self.drop(error)
         if self._asking is not None:
             self._asking.cancel()
@@ -191,11 +203,11 @@ class LeasedState:
     # --- writes ----------------------------------------------------------------------------------------------
 
     def next_write(self, leader: LeaderReplica) -> StateWrite | None:
-        """What must be stored. No other write begins before `written` is called."""
-        if self.core is None or (found := self.core.next_write()) is None:
+        """Returns what must be stored. No other write begins before `written` is called."""
+        if self.core is None or (pending := self.core.next_write()) is None:
             return None
         self._write_began_ms = self._clock.monotonic_ms()
-        sequence, snapshot, base_sequence = found
+        sequence, snapshot, base_sequence = pending
         snapshot = Snapshot(
             snapshot.start_offset,
             snapshot.ranges,
@@ -214,7 +226,9 @@ class LeasedState:
             self._lease_ms = min(write.snapshot.lease_ms, self._wanted_lease_ms)
             self._lease_end_ms = max(self._lease_end_ms, self._write_began_ms + self._lease_ms)
             self._note_round_trip(self._write_began_ms)
-            self._answer([each for each, (sequence, _) in self._unstored.items() if sequence <= write.sequence], error)
+            self._answer(
+                [waiter for waiter, (sequence, _) in self._unstored.items() if sequence <= write.sequence], error
+            )
         elif error is ErrorCode.FENCED_LEADER_EPOCH:
             self.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif error is not _UNKNOWN:
@@ -222,13 +236,16 @@ class LeasedState:
         self._changed()
 
     def until_stored(self, sequence: int, deadline_ms: int) -> asyncio.Future[ErrorCode]:
-        """Done when the change with this sequence is stored, or has failed. REQUEST_TIMED_OUT: that is unknown."""
+        """Returns a future that is done when the change with this sequence is stored, or has failed.
+
+        REQUEST_TIMED_OUT: that is unknown.
+        """
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
         self._unstored[future] = sequence, deadline_ms
         return future
 
     def decide(self, future: asyncio.Future[ErrorCode], error: ErrorCode) -> None:
-        """A wait for the sequence `UNDECIDED` ends with this error, or else when all changes so far are stored."""
+        """Ends a wait for the sequence `UNDECIDED` with this error, or else when all changes so far are stored."""
         if self.core is not None and future in self._unstored:
             self._unstored[future] = self.core.sequence, self._unstored[future][1]
             if error or self.core.sequence == self.core.stored_sequence:
@@ -239,7 +256,7 @@ class LeasedState:
         return next(iter(self._unstored.values()))[1] if self._unstored else None
 
     def time_out(self, now_ms: int) -> None:
-        late = [each for each, (_, deadline_ms) in self._unstored.items() if deadline_ms <= now_ms]
+        late = [waiter for waiter, (_, deadline_ms) in self._unstored.items() if deadline_ms <= now_ms]
         self._answer(late, ErrorCode.REQUEST_TIMED_OUT)
 
     def _answer(self, futures: list[asyncio.Future[ErrorCode]], error: ErrorCode) -> None:
@@ -250,7 +267,7 @@ class LeasedState:
 
 
 def end_of_known_records(partition: Partition, snapshot: Snapshot) -> int:
-    """From this offset on, the log has none of the records that the snapshot's leader had.
+    """Returns the offset from which the log has none of the records that the snapshot's leader had.
 
     It may be below the end of the log: after an unclean election, new records take the offsets of lost ones.
     """
@@ -264,7 +281,10 @@ def _end_of(loaded: LoadedState) -> int:
 
 
 def _error_for_members(error: ErrorCode) -> ErrorCode:
-    """Java's consumer fails on any error of a fetch that is not about the partition or its leader."""
+    """Translates an error into one that members can handle.
+
+    Java's consumer fails on any error of a fetch that is not about the partition or its leader.
+    """
     if error is ErrorCode.FENCED_LEADER_EPOCH:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     is_missing = error in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

@@ -64,7 +64,10 @@ class LedPartition:
         unregister: Callable[[LedPartition], None],
         on_problem: Callable[[Partition], None],
     ) -> None:
-        """`unregister` is called on close, and `on_problem` when a problem with dead letters or retries has changed."""
+        """Begins to lead a share partition.
+
+        `unregister` is called on close, and `on_problem` when a problem with dead letters or retries has changed.
+        """
         self._context = context
         self._unregister = unregister
         self._on_problem = on_problem
@@ -96,8 +99,10 @@ class LedPartition:
         self._configure(context.settings(group_id))
 
     def _configure(self, settings: GroupSettings) -> None:
-        image, seed = self._context.image(), crc32(f"{self.group_id} {self._leader}".encode())
-        self.settings, self._configs = settings, image.configs
+        image = self._context.image()
+        seed = crc32(f"{self.group_id} {self._leader}".encode())
+        self.settings = settings
+        self._configs = image.configs
         has_ladder = retry_ladder(image, self.partition.topic) is not None
         self.state.rules = rules_of(settings)._replace(jitter_seed=seed, has_ladder=has_ladder)
         self.reader.is_committed_only = settings.share_isolation_level == "read_committed"
@@ -112,7 +117,8 @@ class LedPartition:
                 self._leader = leader  # nobody has led in between, so the locks hold
             else:
                 self.close()
-        settings, configs = self._context.settings(self.group_id), self._context.image().configs
+        settings = self._context.settings(self.group_id)
+        configs = self._context.image().configs
         if not self.is_closed and (settings is not self.settings or configs is not self._configs):
             self._configure(settings)
             self._end_log_watch()
@@ -156,7 +162,7 @@ class LedPartition:
                 self.changed()
 
     def next_offset(self, demand: Demand, now_ms: int) -> int | None:
-        """Where the log has something for this member; None if it must wait."""
+        """Returns where the log has something for this member; None if it must wait."""
         core = self.state.loaded(self._leader, now_ms)
         end_offset = self.reader.end_offset
         if core is None or core.has_acquired_all(end_offset):
@@ -170,9 +176,10 @@ class LedPartition:
     def acknowledge(
         self, member_id: str, acknowledgements: Sequence[Acknowledgement]
     ) -> ErrorCode | asyncio.Future[ErrorCode]:
-        """The outcome, or a future of it while the change is not stored."""
-        core, now_ms = self.state.core, self._context.clock.monotonic_ms()
-        renews = any(each.type is AcknowledgeType.RENEW for each in acknowledgements)
+        """Applies acknowledgements. Returns the outcome, or a future of it while the change is not stored."""
+        core = self.state.core
+        now_ms = self._context.clock.monotonic_ms()
+        renews = any(acknowledgement.type is AcknowledgeType.RENEW for acknowledgement in acknowledgements)
         if core is None or (renews and not self.settings.share_renew_acknowledge_enable):
             return ErrorCode.INVALID_RECORD_STATE
         if error := core.acknowledge(member_id, acknowledgements, now_ms):
@@ -181,10 +188,17 @@ class LedPartition:
             self._context.acknowledged[kind] += last_offset - first_offset + 1
         self.changed()
         deadline_ms = now_ms + int(STORED_TIMEOUT_MS * self._context.timeout_factor)
-        delayed = [it for each in acknowledgements if each.delay_ms for it in range(each[0], each[1] + 1)]
+        delayed = [
+            offset
+            for acknowledgement in acknowledgements
+            if acknowledgement.delay_ms
+            for offset in range(acknowledgement[0], acknowledgement[1] + 1)
+        ]
         if delayed and not core.rules.has_ladder:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
-        releases = core.postponed and any(each.type is AcknowledgeType.RELEASE for each in acknowledgements)
+        releases = core.postponed and any(
+            acknowledgement.type is AcknowledgeType.RELEASE for acknowledgement in acknowledgements
+        )
         if releases and (delayed or not self.postponer.problem):  # a back-off does without a ladder that is down
             self.postponer.waiting.append((future := self.state.until_stored(UNDECIDED, deadline_ms), delayed))
             return future
@@ -196,7 +210,10 @@ class LedPartition:
         """Renews or returns all records of the member on its behalf, except those at the offsets `kept`."""
         if (core := self.state.core) is not None:
             held = [
-                Acknowledgement(it, it, kind) for each in core.held_ranges(member_id) for it in each if it not in kept
+                Acknowledgement(offset, offset, kind)
+                for held in core.held_ranges(member_id)
+                for offset in held
+                if offset not in kept
             ]
             core.acknowledge(member_id, held, self._context.clock.monotonic_ms())
             self.changed()
@@ -204,7 +221,8 @@ class LedPartition:
     # --- the state writer ------------------------------------------------------------------------------------
 
     def next_write(self) -> StateWrite | None:
-        write, core = self.state.next_write(self._leader), self.state.core
+        write = self.state.next_write(self._leader)
+        core = self.state.core
         if write is not None and core is not None and core.dropped:
             self._context.report_dropped(self.group_id, str(self._leader), core.dropped)
             core.dropped = 0
@@ -243,7 +261,10 @@ class LedPartition:
     # --- after each event ------------------------------------------------------------------------------------
 
     def changed(self) -> None:
-        """Call it after anything that may have changed the state or what can be delivered."""
+        """Stores any changes, and schedules the work that follows from them.
+
+        Call it after anything that may have changed the state or what can be delivered.
+        """
         if self.is_closed:
             return
         self._write()
@@ -261,7 +282,8 @@ class LedPartition:
             self._serve()
 
     def _serve(self) -> None:
-        has_news, now_ms = True, self._context.clock.monotonic_ms()
+        has_news = True
+        now_ms = self._context.clock.monotonic_ms()
         for member in tuple(self.waiting):
             has_news = has_news and (bool(self.state.error) or self.next_offset(_ANYBODY, now_ms) is not None)
             if has_news or member.load:  # the end of a suspect here makes room for those of other partitions
@@ -273,8 +295,9 @@ class LedPartition:
         self._settling = None
         now_ms = self._context.clock.monotonic_ms()
         if self.state.core is not None:
-            overdue, held = self.state.core.overdue_members(now_ms), {}
-            for member in (each for each in self.members if each.member_id in overdue) if overdue else ():
+            overdue = self.state.core.overdue_members(now_ms)
+            held = {}
+            for member in (member for member in self.members if member.member_id in overdue) if overdue else ():
                 if member.is_excused():
                     self.acknowledge_held(member.member_id, AcknowledgeType.RENEW)
                     continue
@@ -310,7 +333,7 @@ class LedPartition:
             deadlines.append(state.retry_ms)
         if self.waiting and self.reader.lacks_memory:
             deadlines.append(now_ms + _MEMORY_RETRY_MS)
-        due_ms = min((each for each in deadlines if each is not None), default=None)
+        due_ms = min((deadline_ms for deadline_ms in deadlines if deadline_ms is not None), default=None)
         if due_ms is None or (self._timer is not None and self._timer_ms <= due_ms):
             return
         if self._timer is not None:

@@ -75,15 +75,16 @@ class SharePartitionManager:
         from .leased_state import end_of_known_records
         from .share_partition import SharePartition
 
-        found = self._leading(partition)
-        if isinstance(found, ErrorCode):
-            return found
-        settings, replica = self.context.settings(group_id), found[0]
+        leading = self._leading(partition)
+        if isinstance(leading, ErrorCode):
+            return leading
+        settings = self.context.settings(group_id)
+        replica = leading[0]
         led = self._led.get((group_id, partition))
         core = led.state.core if led is not None and led.refresh() else None
         if core is None:
             core = SharePartition(stored, rules_of(settings))
-            if stored.leader_epoch >= 0 or 0 <= stored.log_epoch < found[1].leader_epoch:
+            if stored.leader_epoch >= 0 or 0 <= stored.log_epoch < leading[1].leader_epoch:
                 core.truncate(end_of_known_records(replica, stored))
         core.advance_log_start(replica.start_offset)
         if led is not None:
@@ -126,7 +127,7 @@ class SharePartitionManager:
     # --- for members and partitions ------------------------------------------------------------------------
 
     def _leading(self, name: TopicIdPartition) -> tuple[Partition, LeaderReplica] | ErrorCode:
-        """See `Partitions.leading`."""
+        """Returns the partition and its leader's state; see `Partitions.leading`."""
         topic = self.context.image().topic_names.get(name.topic_id)
         if topic is None:
             return ErrorCode.UNKNOWN_TOPIC_ID
@@ -135,8 +136,8 @@ class SharePartitionManager:
         return self.context.replicas.partitions.leading(topic, name.topic_id, name.partition, None)
 
     def _leadership_error(self, name: TopicIdPartition) -> ErrorCode:
-        found = self._leading(name)
-        return found if isinstance(found, ErrorCode) else ErrorCode.NONE
+        leading = self._leading(name)
+        return leading if isinstance(leading, ErrorCode) else ErrorCode.NONE
 
     def _led_partition(self, group_id: str, name: TopicIdPartition) -> LedPartition | ErrorCode:
         from .led_partition import LedPartition
@@ -144,16 +145,16 @@ class SharePartitionManager:
         led = self._led.get((group_id, name))
         if led is not None and led.refresh():
             return led
-        found = self._leading(name)
-        if isinstance(found, ErrorCode):
-            return found
+        leading = self._leading(name)
+        if isinstance(leading, ErrorCode):
+            return leading
         if len(self._led) >= PARTITIONS_MAX:
             if not self._has_warned:
                 logger.warning("share_partitions_refused limit=%d group=%r", PARTITIONS_MAX, group_id)
             self._has_warned = True
             return ErrorCode.UNKNOWN_SERVER_ERROR
         led = self._led[group_id, name] = LedPartition(
-            self.context, group_id, found[0], found[1], self._partition_closed, self._report_problems
+            self.context, group_id, leading[0], leading[1], self._partition_closed, self._report_problems
         )
         return led
 
@@ -165,12 +166,16 @@ class SharePartitionManager:
         self.sessions.release(member)
 
     def _report_problems(self, partition: Partition) -> None:
-        """A partition has only one problem of each kind, so one report covers all groups that read it."""
-        problems, name = self.context.replicas.partitions.problems, partition.topic_id_partition
+        """Reports the problems with dead letters and retries.
+
+        A partition has only one problem of each kind, so one report covers all groups that read it.
+        """
+        problems = self.context.replicas.partitions.problems
+        name = partition.topic_id_partition
         here = [led for led in self._led.values() if led.name == name]
         for kind, what, reasons in (
-            (ProblemKind.DEAD_LETTERS_WAIT, "dead letters", {it.group_id: it.dead_letter_problem for it in here}),
-            (ProblemKind.DELAYED_RECORDS_WAIT, "released jobs", {it.group_id: it.postponer.problem for it in here}),
+            (ProblemKind.DEAD_LETTERS_WAIT, "dead letters", {led.group_id: led.dead_letter_problem for led in here}),
+            (ProblemKind.DELAYED_RECORDS_WAIT, "released jobs", {led.group_id: led.postponer.problem for led in here}),
         ):
             if stuck := [group_id for group_id, reason in reasons.items() if reason]:
                 others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""

@@ -48,8 +48,11 @@ class Postponer:
         on_problem: Callable[[Partition], None],
     ) -> None:
         self._context = context
-        self._group_id, self._partition, self._state = group_id, partition, state
-        self._on_change, self._on_problem = on_change, on_problem
+        self._group_id = group_id
+        self._partition = partition
+        self._state = state
+        self._on_change = on_change
+        self._on_problem = on_problem
         self._timeout_ms = int(_TIMEOUT_MS * context.timeout_factor)
         self.task: asyncio.Task[None] | None = None
         # The acknowledgements that wait for the next round, with the offsets for which they name a delay.
@@ -68,7 +71,7 @@ class Postponer:
                 errors: dict[int, ErrorCode] = {}
                 self._show(await self._copy_all(core, errors))
                 for future, offsets in waiting:
-                    error = next((errors[each] for each in offsets if each in errors), ErrorCode.NONE)
+                    error = next((errors[offset] for offset in offsets if offset in errors), ErrorCode.NONE)
                     self._state.decide(future, error)
                 self._on_change()
                 await asyncio.sleep(RETRY_SECONDS if self.problem else 0)
@@ -77,8 +80,12 @@ class Postponer:
             self._show("")
 
     async def _copy_all(self, core: SharePartition, errors: dict[int, ErrorCode]) -> str:
-        """One round. Notes an error for each offset that is not copied, and returns why some must be tried again."""
-        clock, levels = self._context.clock, defaultdict[int, dict[int, tuple[int, int]]](dict)
+        """Tries once to copy the postponed jobs.
+
+        Notes an error for each offset that is not copied, and returns why some must be tried again.
+        """
+        clock = self._context.clock
+        levels = defaultdict[int, dict[int, tuple[int, int]]](dict)
         now_ms, wall_ms = clock.monotonic_ms(), majority_wall_ms(clock) + 1  # both are rounded down
         for first, last, status in tuple(core.postponed):
             if (left_ms := status.due_ms - now_ms) <= 0:
@@ -86,18 +93,25 @@ class Postponer:
             else:
                 job = status.delivery_count, wall_ms + left_ms
                 levels[level_for(left_ms)].update(dict.fromkeys(range(first, last + 1), job))
-        return max(await asyncio.gather(*(self._copy(core, *each, errors) for each in levels.items())), default="")
+        return max(await asyncio.gather(*(self._copy(core, *level, errors) for level in levels.items())), default="")
 
     async def _copy(
         self, core: SharePartition, level: int, jobs: dict[int, tuple[int, int]], errors: dict[int, ErrorCode]
     ) -> str:
-        """`jobs` has the attempts and the due time for each offset, ascending."""
-        context, partition, image = self._context, self._partition, self._context.image()
-        ladder, config = retry_ladder(image, partition.topic), image.topic_config(partition.topic)
+        """Copies jobs into one level of the ladder.
+
+        `jobs` has the attempts and the due time for each offset, ascending.
+        """
+        context = self._context
+        partition = self._partition
+        image = self._context.image()
+        ladder = retry_ladder(image, partition.topic)
+        config = image.topic_config(partition.topic)
         bytes_max = min(config.batch_bytes_max, config.max_decompressed_message_bytes, BYTES_MAX)
         records: dict[int, Record | str] = {}
         bodies: dict[int, bytes] = {}
-        size_bytes, last_offset = 0, max(jobs)
+        size_bytes = 0
+        last_offset = max(jobs)
         errors.update(dict.fromkeys(jobs, ErrorCode.REQUEST_TIMED_OUT))
         try:
             for offset, (attempts, due_ms) in jobs.items():
@@ -109,7 +123,8 @@ class Postponer:
                     errors[offset] = ErrorCode.INVALID_RECORD
                     core.end_postponing(offset, offset, is_copied=False)
                 else:
-                    bodies[offset], size_bytes = body, size_bytes + len(body)
+                    bodies[offset] = body
+                    size_bytes += len(body)
                 if ladder is not None and bodies and (size_bytes >= STEP_BYTES or offset == last_offset):
                     target = TopicIdPartition(ladder.topic_id, min(level, len(ladder.partitions) - 1))
                     batch = batch_of(list(bodies.values()), context.clock.wall_ms(), RETRY_FLAG)
@@ -117,7 +132,8 @@ class Postponer:
                     for copied in bodies:
                         del errors[copied]
                         core.end_postponing(copied, copied, is_copied=True)
-                    bodies, size_bytes = {}, 0
+                    bodies = {}
+                    size_bytes = 0
         except KafkaError as error:
             return f"Copying released jobs to the ladder has failed: {error}"
         return ""

@@ -70,30 +70,33 @@ class RecordRuns:
             self.set(first_offset, last_offset, status)
 
     def between(self, first_offset: int, last_offset: int) -> list[Run]:
-        """The runs in these offsets, cut to them. Offsets from the end offset on are UNDELIVERED."""
+        """Returns the runs in these offsets, cut to them. Offsets from the end offset on are UNDELIVERED."""
         first_offset = max(first_offset, self.start_offset)
         if first_offset > last_offset:
             return []
-        found = [
+        runs = [
             run
             if first_offset <= run.first_offset and run.last_offset <= last_offset
             else Run(max(run.first_offset, first_offset), min(run.last_offset, last_offset), run.status)
             for run in self.runs[self._index_of(first_offset) : self._index_of(last_offset) + 1]
         ]
         if last_offset >= self.end_offset:
-            found.append(Run(max(first_offset, self.end_offset), last_offset, UNDELIVERED))
-        return found
+            runs.append(Run(max(first_offset, self.end_offset), last_offset, UNDELIVERED))
+        return runs
 
     def where(self, state: RecordState, test: Callable[[Status], bool] = bool) -> list[Run]:
-        """The runs in this state that pass the test."""
+        """Returns the runs in this state that pass the test."""
         if not self.counts[state]:
             return []
         runs = {RecordState.ACQUIRED: self._acquired, RecordState.ARCHIVING: self._archiving}.get(state, self.runs)
         return [run for run in runs if run.status.state is state and test(run.status)]
 
     def awake(self, now_ms: int, is_weighted: bool, offset: int = 0) -> Iterator[Run]:
-        """The available runs whose pauses have ended by the latest time given so far, ascending from the one that has
-        this offset. Valid until `set`."""
+        """Yields the available runs whose pauses have ended by the latest time given so far, ascending from the one
+        that has this offset.
+
+        Valid until `set`.
+        """
         if now_ms > self._woken_ms:
             self._woken_ms = now_ms
             count = bisect_right(self._paused, now_ms, key=_DUE_MS)
@@ -104,7 +107,7 @@ class RecordRuns:
         return map(runs.__getitem__, range(bisect_left(runs, offset, key=_LAST_OFFSET), len(runs)))
 
     def next_paused(self) -> Sequence[Run]:
-        """The run that will be `awake` next, if there is one."""
+        """Returns the run that will be `awake` next, if there is one."""
         return self._paused[:1]
 
     def set(self, first_offset: int, last_offset: int, status: Status) -> None:
@@ -138,11 +141,14 @@ class RecordRuns:
         """Locks end with the leadership, so an acquired record is stored as it was before this delivery."""
         ranges: list[list[Any]] = []
         latest: list[Any] = [-2, -2, None, 0]
-        available, acquired = RecordState.AVAILABLE, RecordState.ACQUIRED
+        available = RecordState.AVAILABLE
+        acquired = RecordState.ACQUIRED
         for first_offset, last_offset, status in self.runs:
-            state, count = status.state, status.delivery_count
+            state = status.state
+            count = status.delivery_count
             if state is acquired:
-                state, count = RecordState.AVAILABLE, count - 1
+                state = RecordState.AVAILABLE
+                count -= 1
             if state is available and not count:
                 continue
             if latest[2] is state and latest[3] == count and latest[1] == first_offset - 1:
@@ -165,7 +171,7 @@ class RecordRuns:
                 insort(listing[0], run, key=listing[1])
 
     def _listing(self, status: Status) -> tuple[list[Run], Callable[[Run], Any]] | None:
-        """The second list that has the runs with this status, and its order."""
+        """Returns the second list that has the runs with this status, and its order."""
         if status.is_postponed:
             return self.postponed, _BY_OFFSET
         if status.state is RecordState.AVAILABLE:
@@ -176,7 +182,10 @@ class RecordRuns:
         return (self._acquired, _BY_OFFSET) if status.state is RecordState.ACQUIRED else None
 
     def _index_of(self, offset: int) -> int:
-        """The index of the first run that does not end below this offset. Most changes are at one of the two ends."""
+        """Returns the index of the first run that does not end below this offset.
+
+        Most changes are at one of the two ends.
+        """
         runs = self.runs
         if not runs or offset > runs[-1].last_offset:
             return len(runs)

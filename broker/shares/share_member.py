@@ -49,7 +49,10 @@ class ShareMember:
         leadership_error: Callable[[TopicIdPartition], ErrorCode],
         unregister: Callable[[ShareMember], None],
     ) -> None:
-        """`leadership_error` returns NONE if this broker leads the partition. `unregister` is called on close."""
+        """Creates a member.
+
+        `leadership_error` returns NONE if this broker leads the partition. `unregister` is called on close.
+        """
         self._context = context
         self._find_partition = find_partition
         self._leadership_error = leadership_error
@@ -81,8 +84,10 @@ class ShareMember:
         return self.settings.share_record_lock_duration_ms
 
     def is_excused(self) -> bool:
-        """True if the cluster may be the reason why the member is silent or has left (rule S9). Then its locks do not
-        expire, and closing it costs no attempt."""
+        """Returns True if the cluster may be the reason why the member is silent or has left (rule S9).
+
+        Then its locks do not expire, and closing it costs no attempt.
+        """
         now_ms = self._context.clock.monotonic_ms()
         is_waiting = now_ms < self._excused_until_ms or now_ms - min(self._acknowledging, default=now_ms) > LATE_MS
         is_reachable = self.gateway is None or self.gateway.is_reachable()
@@ -90,7 +95,10 @@ class ShareMember:
         return is_waiting or not is_reachable or not self._context.replicas.in_touch()
 
     def has_passed(self, name: TopicIdPartition, offset: int) -> bool:
-        """True below the start offset. Kafka's protocol confirms any acknowledgement there, whoever held the record."""
+        """Returns True if the offset is below the start offset.
+
+        Kafka's protocol confirms any acknowledgement there, whoever held the record.
+        """
         led = self._attached.get(name)
         return led is not None and led.state.core is not None and offset < led.state.core.start_offset
 
@@ -107,7 +115,10 @@ class ShareMember:
         self.retry()
 
     async def acquire_from(self, partitions: Collection[TopicIdPartition], limits: FetchLimits) -> list[Acquisition]:
-        """Like `acquire`, from these partitions only. It keeps the records that it holds in others."""
+        """Acquires records like `acquire`, but only from these partitions.
+
+        It keeps the records that it holds in others.
+        """
         self.end_wait()
         self._wanted = {} if self.is_closed else dict.fromkeys(partitions)
         for name in [name for name in self._attached if name not in self._wanted]:
@@ -129,9 +140,9 @@ class ShareMember:
             limits = limits._replace(is_strict=True)
         for led in tuple(self._attached.values()):
             led.serve_earlier()
-        got = self._take(limits, is_last_try=limits.max_wait_ms <= 0)
-        if got is not None:
-            return got
+        acquisitions = self._take(limits, is_last_try=limits.max_wait_ms <= 0)
+        if acquisitions is not None:
+            return acquisitions
         loop = asyncio.get_running_loop()
         timer = loop.call_later(limits.max_wait_ms / 1000, lambda: self.retry(is_last_try=True))
         wait = self._wait = Wait(limits, loop.create_future(), timer)
@@ -153,11 +164,11 @@ class ShareMember:
         wait = self._wait
         if wait is None:
             return
-        got = [] if wait.future.cancelled() else self._take(wait.limits, is_last_try)
-        if got is None:
+        acquisitions = [] if wait.future.cancelled() else self._take(wait.limits, is_last_try)
+        if acquisitions is None:
             self._line_up()
         else:
-            self._finish(wait, got)
+            self._finish(wait, acquisitions)
 
     def end_wait(self) -> None:
         """Ends the wait without records."""
@@ -169,61 +180,63 @@ class ShareMember:
             if name in self._wanted:
                 led.line_up(self)
 
-    def _finish(self, wait: Wait, got: list[Acquisition]) -> None:
+    def _finish(self, wait: Wait, acquisitions: list[Acquisition]) -> None:
         self._wait = None
         self._active_ms = self._context.clock.monotonic_ms()
         wait.timer.cancel()
         for led in self._attached.values():
             led.waiting.pop(self, None)
         if not wait.future.done():
-            wait.future.set_result(got)
+            wait.future.set_result(acquisitions)
 
     def _take(self, limits: FetchLimits, is_last_try: bool) -> list[Acquisition] | None:
         """Acquires the available records. Returns None if the member should wait."""
-        found = {name: self._led(name) for name in self._wanted}
-        errors = {name: error for name, it in found.items() if (error := _error_of(it))}
-        usable = [it for it in found.values() if isinstance(it, LedPartition)]
+        led_by_name = {name: self._led(name) for name in self._wanted}
+        errors = {name: error for name, led in led_by_name.items() if (error := _error_of(led))}
+        usable = [led for led in led_by_name.values() if isinstance(led, LedPartition)]
         cores = (led.state.core for led in self._attached.values())
         holdings = [core.holding(self.member_id) for core in cores if core is not None]
-        self.held, self.load = sum(count for count, _ in holdings), sum((load for _, load in holdings), 0.0)
+        self.held = sum(count for count, _ in holdings)
+        self.load = sum((load for _, load in holdings), 0.0)
         self._active_ms = now_ms = self._context.clock.monotonic_ms()
         builder = ShareFetchBuilder(self.member_id, limits, self.held, self.load, now_ms)
-        got: list[Acquisition] = []
+        acquisitions: list[Acquisition] = []
         if is_last_try or limits.min_bytes <= 1 or builder.finds(usable, limits.min_bytes):
-            got = self._fill(builder, usable)
+            acquisitions = self._fill(builder, usable)
             self.held = builder.held
             self._context.count_response(builder.size_bytes)
-        errors |= {each.partition: each.error for each in got if each.error}
-        got = [each for each in got if not each.error]
-        if not (got or is_last_try or errors.items() - self._reported.items()):
+        errors |= {acquisition.partition: acquisition.error for acquisition in acquisitions if acquisition.error}
+        acquisitions = [acquisition for acquisition in acquisitions if not acquisition.error]
+        if not (acquisitions or is_last_try or errors.items() - self._reported.items()):
             return None
         self._reported = errors
-        return got + [Acquisition(name, error) for name, error in errors.items()]
+        return acquisitions + [Acquisition(name, error) for name, error in errors.items()]
 
     def _fill(self, builder: ShareFetchBuilder, partitions: Sequence[LedPartition]) -> list[Acquisition]:
         """Takes from the partitions round-robin: the next response starts after the first partition of this one."""
-        got = []
-        first, count = self._first, len(partitions)
+        acquisitions = []
+        first = self._first
+        count = len(partitions)
         for place in range(first, first + count):
             was_empty = not builder.size_bytes
             if (acquisition := builder.take_from(partitions[place % count])) is not None:
-                got.append(acquisition)
+                acquisitions.append(acquisition)
                 if was_empty and acquisition.ranges:
                     self._first = (place + 1) % count
             if builder.is_full:
                 break
-        return got
+        return acquisitions
 
     def _led(self, name: TopicIdPartition) -> LedPartition | ErrorCode:
         led = self._attached.get(name)
         if led is not None and led.refresh():
             return led
         self._attached.pop(name, None)
-        found = self._find_partition(self.group_id, name)
-        if isinstance(found, LedPartition):
-            self._attached[name] = found
-            found.attach(self)
-        return found
+        partition = self._find_partition(self.group_id, name)
+        if isinstance(partition, LedPartition):
+            self._attached[name] = partition
+            partition.attach(self)
+        return partition
 
     def give_back(self, acquisitions: Iterable[Acquisition]) -> None:
         """Takes back records that were acquired but never sent. Their delivery does not count."""
@@ -250,12 +263,14 @@ class ShareMember:
         After REQUEST_TIMED_OUT they have been applied, and may still be stored later.
         """
         self._active_ms = began_ms = self._context.clock.monotonic_ms()
-        outcomes = {name: self._acknowledge(name, each) for name, each in acknowledgements.items()}
+        outcomes = {name: self._acknowledge(name, ranges) for name, ranges in acknowledgements.items()}
         if all(len(led.members) == 1 for led in self._attached.values()):  # no other member could share the write
             self._context.writer.begin(self.group_id)
         self._acknowledging.append(began_ms)
         try:
-            return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
+            return {
+                name: outcome if isinstance(outcome, ErrorCode) else await outcome for name, outcome in outcomes.items()
+            }
         finally:
             self._acknowledging.remove(began_ms)
             if (now_ms := self._context.clock.monotonic_ms()) - began_ms > LATE_MS:
@@ -285,7 +300,7 @@ class ShareMember:
             self.close()
 
     def close_in_order(self) -> None:
-        """Like `close`, at the member's own request. Its records come back together, as after a release."""
+        """Closes the member at its own request; see `close`. Its records come back together, as after a release."""
         self.end_wait()
         for led in self._attached.values():
             if led.state.core is not None:
@@ -301,7 +316,8 @@ class ShareMember:
             self.keep_only({})
         for led in self._attached.values():
             led.detach(self)
-        self._wanted, self._attached = {}, {}
+        self._wanted = {}
+        self._attached = {}
         self.is_closed = True
         self._unregister(self)
         if self._idle_timer is not None:
@@ -311,5 +327,5 @@ class ShareMember:
             on_close()
 
 
-def _error_of(found: LedPartition | ErrorCode) -> ErrorCode:
-    return found if isinstance(found, ErrorCode) else found.state.error
+def _error_of(partition: LedPartition | ErrorCode) -> ErrorCode:
+    return partition if isinstance(partition, ErrorCode) else partition.state.error

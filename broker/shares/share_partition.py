@@ -77,7 +77,9 @@ class SharePartition:
 
     def configure(self, rules: DeliveryRules) -> None:
         """Follows changed settings. Running locks and pauses keep their length."""
-        limit, old_limit, self.rules = rules.delivery_count_limit, self.rules.delivery_count_limit, rules
+        limit = rules.delivery_count_limit
+        old_limit = self.rules.delivery_count_limit
+        self.rules = rules
         for run in self._records.where(_AVAILABLE) if limit != old_limit else ():
             if run.status.delivery_count >= limit:
                 self._archive(run, "")
@@ -90,11 +92,17 @@ class SharePartition:
     # --- acquiring -------------------------------------------------------------------------------------------
 
     def has_acquired_all(self, end_offset: int) -> bool:
-        """True if no record below this offset is available. It is quick, and a fetch asks each of its partitions."""
+        """Returns True if no record below this offset is available.
+
+        It is quick, and a fetch asks each of its partitions.
+        """
         return self._records.end_offset >= end_offset and not self._records.counts[_AVAILABLE]
 
     def next_offset(self, demand: Demand, end_offset: int, now_ms: int) -> int | None:
-        """Where to read the log, which ends at `end_offset`, for this member. None if it can get nothing now."""
+        """Returns where to read the log, which ends at `end_offset`, for this member.
+
+        None if it can get nothing now.
+        """
         records = self._records
         if records.counts[_ACQUIRED] >= self.rules.max_record_locks:
             return None
@@ -130,7 +138,8 @@ class SharePartition:
 
         `read` returns their offsets, each with the attempts so far, or with None if it is for another group.
         """
-        known_offset, limit = self._records.end_offset, self.rules.delivery_count_limit
+        known_offset = self._records.end_offset
+        limit = self.rules.delivery_count_limit
         if last_offset < known_offset:
             return True
         if first_offset >= known_offset + self._room():
@@ -148,9 +157,10 @@ class SharePartition:
         return UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
 
     def remaining(self, demand: Demand, acquired: Sequence[AcquiredRange]) -> Demand:
-        """The demand once these records, which were just acquired, are in the response."""
+        """Returns the demand once these records, which were just acquired, are in the response."""
         runs = [run for first, last, _ in acquired for run in self._records.between(first, last)]
-        size, weight = sum(run.size for run in runs), sum(run.size * run.status.weight for run in runs)
+        size = sum(run.size for run in runs)
+        weight = sum(run.size * run.status.weight for run in runs)
         member_id, max_records, is_strict, held, load, _ = demand
         return Demand(member_id, max_records - size, is_strict, held + size, load + weight, weight > 0)
 
@@ -158,8 +168,9 @@ class SharePartition:
         return [range(run.first_offset, run.last_offset + 1) for run in self._held_by(member_id)]
 
     def holding(self, member_id: str) -> tuple[int, float]:
-        """This partition's part of `Demand.held` and `Demand.load`."""
-        runs, limit = self._held_by(member_id), self.rules.delivery_count_limit
+        """Returns this partition's part of `Demand.held` and `Demand.load`."""
+        runs = self._held_by(member_id)
+        limit = self.rules.delivery_count_limit
         return sum(run.size for run in runs), sum((run.size * load_of(run.status, limit) for run in runs), 0.0)
 
     def _choose(self, demand: Demand, log: LogSlice, offset: int, now_ms: int) -> list[Run]:
@@ -168,7 +179,8 @@ class SharePartition:
         if demand.is_strict:
             room = min(room, demand.max_records)
         chosen: list[Run] = []
-        count, load = 0, demand.load
+        count = 0
+        load = demand.load
         for batch_first, batch_last in log.batches:
             for first, last, status in self._ready(
                 self._was_weighted, max(batch_first, offset), batch_last + 1, now_ms
@@ -176,7 +188,8 @@ class SharePartition:
                 size = min(last - first + 1, room - count, int((1 - load) / status.weight) if status.weight else room)
                 if size < 1:
                     return chosen
-                count, load = count + size, load + size * status.weight
+                count += size
+                load += size * status.weight
                 is_sequel = chosen and chosen[-1][1:] == (first - 1, status)
                 chosen.append(Run(chosen.pop().first_offset if is_sequel else first, first + size - 1, status))
             if count >= min(room, demand.max_records):
@@ -184,8 +197,9 @@ class SharePartition:
         return chosen
 
     def _ready(self, is_weighted: bool, offset: int, end_offset: int, now_ms: int) -> Iterator[Run]:
-        """The records of one kind that may be delivered now, in these offsets."""
-        records, room = self._records, self._room()
+        """Yields the records of one kind that may be delivered now, in these offsets."""
+        records = self._records
+        room = self._room()
         new = () if is_weighted else (Run(records.end_offset, records.end_offset + room - 1, UNDELIVERED),)
         for first, last, status in chain(records.awake(now_ms, is_weighted, offset), new):
             if max(first, offset) > min(last, end_offset - 1):
@@ -194,14 +208,20 @@ class SharePartition:
                 yield Run(max(first, offset), min(last, end_offset - 1), status)
 
     def _fits(self, status: Status, demand: Demand, now_ms: int) -> bool:
-        """The last attempt of a suspect waits for a member that holds nothing, but busy members must not starve it."""
+        """Returns True if the member may take a record with this status.
+
+        The last attempt of a suspect waits for a member that holds nothing, but busy members must not starve it.
+        """
         is_last_chance = status.is_suspect and status.delivery_count + 1 >= self.rules.delivery_count_limit
         if is_last_chance and demand.held and now_ms < status.due_ms + self.rules.lock_duration_ms // 2:
             return False
         return demand.load + status.weight <= 1
 
     def _skip_gaps(self, log: LogSlice) -> None:
-        """Offsets without a record for the group become final. Beyond the end offset, only those that follow it."""
+        """Makes the offsets final that have no record for the group.
+
+        Beyond the end offset, only those that follow it.
+        """
         offset = log.start_offset
         for first_offset, last_offset in (*log.batches, (log.end_offset, log.end_offset)):
             if offset > self._records.end_offset:
@@ -217,7 +237,7 @@ class SharePartition:
                 self._change(run, FINAL)
 
     def _held_by(self, member_id: str) -> list[Run]:
-        return self._records.where(_ACQUIRED, lambda it: it.member_id == member_id)
+        return self._records.where(_ACQUIRED, lambda status: status.member_id == member_id)
 
     # --- the end of a delivery -------------------------------------------------------------------------------
 
@@ -227,8 +247,8 @@ class SharePartition:
         INVALID_RECORD_STATE: the member does not hold one of the records. INVALID_REQUEST: one was never delivered, or
         is decided twice. As in Kafka, offsets below the start offset are ignored.
         """
-        renewals = [it for it in acknowledgements if it.type is AcknowledgeType.RENEW]
-        decisions = sorted(it for it in acknowledgements if it.type is not AcknowledgeType.RENEW)
+        renewals = [ack for ack in acknowledgements if ack.type is AcknowledgeType.RENEW]
+        decisions = sorted(ack for ack in acknowledgements if ack.type is not AcknowledgeType.RENEW)
         if any(left.last_offset >= right.first_offset for left, right in pairwise(decisions)):
             return ErrorCode.INVALID_REQUEST
         for acknowledgement in acknowledgements:
@@ -240,7 +260,9 @@ class SharePartition:
         return ErrorCode.NONE
 
     def release(self, member_id: str, now_ms: int, crashed_with: int = 0) -> None:
-        """The member has gone, or reads this partition no more. Its deliveries count as attempts.
+        """Releases the records of a member that has gone, or no longer reads this partition.
+
+        Its deliveries count as attempts.
 
         `crashed_with`: how many records it held in all partitions; 0 if it closed its session itself.
         """
@@ -252,7 +274,7 @@ class SharePartition:
         many records the `overdue_members` hold in all partitions."""
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms:
             return 0
-        expired = self._records.where(_ACQUIRED, lambda it: it.due_ms <= now_ms)
+        expired = self._records.where(_ACQUIRED, lambda status: status.due_ms <= now_ms)
         for run in expired:
             self._fail(run, "", now_ms, held.get(run.status.member_id, run.size))
         self._records.awake(now_ms, False)  # ends the pauses
@@ -261,17 +283,17 @@ class SharePartition:
         return sum(run.size for run in expired)
 
     def overdue_members(self, now_ms: int) -> set[str]:
-        """The members whose locks `expire` would end."""
+        """Returns the members whose locks `expire` would end."""
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms:
             return set()
-        return {run.status.member_id for run in self._records.where(_ACQUIRED, lambda it: it.due_ms <= now_ms)}
+        return {run.status.member_id for run in self._records.where(_ACQUIRED, lambda status: status.due_ms <= now_ms)}
 
     def age(self, duration_ms: int, now_ms: int) -> None:
-        """For test clusters: makes all locks and pauses older, and ends those whose time is then over."""
+        """Makes all locks and pauses older, and ends those whose time is then over. Only test clusters do this."""
         for first_offset, last_offset, status in [run for run in self._records.runs if run.status.due_ms]:
             self._records.set(first_offset, last_offset, status._replace(due_ms=status.due_ms - duration_ms))
         self._wake_at(now_ms)
-        self.expire(now_ms, {each: self.holding(each)[0] for each in self.overdue_members(now_ms)})
+        self.expire(now_ms, {member_id: self.holding(member_id)[0] for member_id in self.overdue_members(now_ms)})
 
     def _check(self, member_id: str, acknowledgement: Acknowledgement) -> ErrorCode:
         first_offset, last_offset = acknowledgement[:2]
@@ -308,7 +330,10 @@ class SharePartition:
         return self.rules.has_ladder and pause_ms >= LADDER_PAUSE_MS_MIN
 
     def _take_back(self, run: Run, due_ms: int = 0, is_postponed: bool = False) -> None:
-        """The snapshot never counted this delivery, so nothing needs to be stored."""
+        """Takes a delivery back without counting it as an attempt.
+
+        The snapshot never counted this delivery, so nothing needs to be stored.
+        """
         if run.status.delivery_count > self.rules.delivery_count_limit:  # the limit was lowered during the delivery
             self._archive(run._replace(status=Status(_AVAILABLE, run.status.delivery_count - 1)), "")
             return
@@ -319,7 +344,8 @@ class SharePartition:
         self._skip_deleted(run)
 
     def _fail(self, run: Run, reason: str, now_ms: int, crashed_with: int = 0) -> None:
-        rules, count = self.rules, run.status.delivery_count
+        rules = self.rules
+        count = run.status.delivery_count
         if count >= rules.delivery_count_limit:
             self._archive(run, reason)
             return
@@ -335,7 +361,8 @@ class SharePartition:
 
     def _archive(self, run: Run, reason: str) -> None:
         if self.rules.has_dead_letters:
-            count, reason = run.status.delivery_count, reason[:REASON_LENGTH_MAX]
+            count = run.status.delivery_count
+            reason = reason[:REASON_LENGTH_MAX]
             self._change(run, Status(_ARCHIVING, count, sequence=self.sequence + 1, reason=reason))
         else:
             self._drop(run)
@@ -356,7 +383,7 @@ class SharePartition:
     # --- the log ---------------------------------------------------------------------------------------------
 
     def advance_log_start(self, log_start_offset: int) -> None:
-        """Deleted records become final. Those that are acquired or wait for their dead letters are decided as usual."""
+        """Makes deleted records final. Those that are acquired or wait for their dead letters are decided as usual."""
         if log_start_offset > self._log_start_offset:
             self._log_start_offset = log_start_offset
             self._skip(self.start_offset, log_start_offset - 1)
@@ -376,7 +403,7 @@ class SharePartition:
     # --- storing and dead letters ----------------------------------------------------------------------------
 
     def next_write(self) -> tuple[int, Snapshot, int] | None:
-        """The last three fields of a `StateWrite` with all changes so far; None if all are stored."""
+        """Returns the last three fields of a `StateWrite` with all changes so far; None if all are stored."""
         if self.sequence == self.stored_sequence:
             return None
         return self._updates.next_write(self._records, self.sequence, self.stored_sequence)
@@ -386,28 +413,31 @@ class SharePartition:
         self.sequence += 1
 
     def stored(self, sequence: int) -> None:
-        """The write with this sequence has succeeded."""
+        """Notes that the write with this sequence has succeeded."""
         self.stored_sequence = max(self.stored_sequence, sequence)
 
     def dead_letter_ranges(self) -> list[DeadLetterRange]:
-        """The records whose dead letters may be written now. Each is listed until it is `archived`."""
+        """Returns the records whose dead letters may be written now. Each is listed until it is `archived`."""
         limit = self.rules.delivery_count_limit
         return [
             DeadLetterRange(
-                first, last, it.delivery_count, it.reason or (REJECTED if it.delivery_count < limit else EXHAUSTED)
+                first,
+                last,
+                status.delivery_count,
+                status.reason or (REJECTED if status.delivery_count < limit else EXHAUSTED),
             )
-            for first, last, it in self._records.where(_ARCHIVING)
-            if it.sequence <= self.stored_sequence
+            for first, last, status in self._records.where(_ARCHIVING)
+            if status.sequence <= self.stored_sequence
         ]
 
     def archived(self, first_offset: int, last_offset: int) -> None:
-        """The dead letters of these records are written."""
+        """Makes these records final, because their dead letters are written."""
         for run in self._records.between(first_offset, last_offset):
             if run.status.state is _ARCHIVING:
                 self._change(run, FINAL)
 
     def end_postponing(self, first_offset: int, last_offset: int, *, is_copied: bool) -> None:
-        """These records become final if the ladder has their copies. Otherwise they spend their pauses here."""
+        """Makes these records final if the ladder has their copies. Otherwise they spend their pauses here."""
         for run in self._records.between(first_offset, last_offset):
             if run.status.is_postponed and is_copied:
                 self._change(run, FINAL)
@@ -416,22 +446,27 @@ class SharePartition:
                 self._wake_at(run.status.due_ms)
 
     def is_idle(self, now_ms: int) -> bool:
-        """True if the state may be dropped: no write, lock, pause, dead letter or crash would be forgotten."""
-        counts, limit = self._records.counts, self.rules.delivery_count_limit
+        """Returns True if the state may be dropped: no write, lock, pause, dead letter or crash would be forgotten."""
+        counts = self._records.counts
+        limit = self.rules.delivery_count_limit
         is_busy = self.sequence > self.stored_sequence or counts[_ACQUIRED] or counts[_ARCHIVING]
         return not is_busy and not self._records.where(
-            _AVAILABLE, lambda it: it.due_ms > now_ms or it.weight > weight_of(it.delivery_count, limit)
+            _AVAILABLE, lambda status: status.due_ms > now_ms or status.weight > weight_of(status.delivery_count, limit)
         )
 
     def progress(self, end_offset: int, now_ms: int) -> Progress:
-        """`end_offset` is the end of what members may read. Offsets that were not read yet count as records."""
-        records, counts = self._records, self._records.counts
+        """Returns how far the group has come in this partition.
+
+        `end_offset` is the end of what members may read. Offsets that were not read yet count as records.
+        """
+        records = self._records
+        counts = self._records.counts
         attempts: list[int] = []
         for run in records.runs:
             if count := min(run.status.delivery_count, _SHOWN_ATTEMPTS_MAX):
                 attempts += [0] * (count - len(attempts))
                 attempts[count - 1] += run.size
-        delayed = sum(run.size for run in records.where(_AVAILABLE, lambda it: it.due_ms > now_ms))
+        delayed = sum(run.size for run in records.where(_AVAILABLE, lambda status: status.due_ms > now_ms))
         waiting = counts[_AVAILABLE] - delayed + max(end_offset - records.end_offset, 0)
         parts = waiting, counts[_ACQUIRED], delayed, counts[_ARCHIVING]
         end_offset = max(end_offset, records.end_offset)  # a new leader's high watermark may lag

@@ -85,11 +85,11 @@ class ShareReader:
             return outcome.error
         if not outcome.records or (len(outcome.records) > max_bytes and not min_one_batch):
             return None
-        found = list(batches(outcome.records))
-        last = found[-1][1]
+        located_batches = list(batches(outcome.records))
+        last = located_batches[-1][1]
         self._batch_bytes = last.size_bytes
-        self._record_bytes = -(-len(outcome.records) // (last.next_offset - found[0][1].base_offset))
-        return _read_of(offset, last.next_offset, list(_deliverable(outcome, found)))
+        self._record_bytes = -(-len(outcome.records) // (last.next_offset - located_batches[0][1].base_offset))
+        return _read_of(offset, last.next_offset, list(_deliverable(outcome, located_batches)))
 
     def _fetch(self, offset: int, max_bytes: int) -> FetchOutcome:
         partition = self._partition
@@ -100,7 +100,7 @@ class ShareReader:
         return outcome
 
     def ready_bytes(self, offset: int, enough_bytes: int) -> int:
-        """How many bytes there are from `offset` on; `enough_bytes` if waiting for more would not help."""
+        """Returns how many bytes there are from `offset` on; `enough_bytes` if waiting for more would not help."""
         end_offset = Offset(self.end_offset)
         try:
             data = self._partition.log.view(
@@ -111,7 +111,7 @@ class ShareReader:
         return enough_bytes if data and end_of(data) < end_offset else len(data)
 
     def batches_for(self, read: Read, ranges: Sequence[AcquiredRange]) -> list[Buffer]:
-        """What to send for these ascending ranges, which were acquired from `read`."""
+        """Returns what to send for these ascending ranges, which were acquired from `read`."""
         result: list[Buffer] = []
         index = 0
         for header, batch in read.batches:
@@ -141,10 +141,11 @@ class ShareReader:
 async def read_copies(
     forwarder: Forwarder, partition: Partition, offset: int, last_offset: int, timeout_ms: int
 ) -> dict[int, Record | str]:
-    """The decoded records from this offset on, at least that one; for each that is missing, the reason."""
+    """Returns the decoded records from this offset on, at least that one; for each that is missing, the reason."""
     if offset < partition.start_offset:
         return {offset: _DELETED}
-    count, number = min(last_offset - offset + 1, _COPIED_RECORDS_MAX), partition.topic_id_partition.partition
+    count = min(last_offset - offset + 1, _COPIED_RECORDS_MAX)
+    number = partition.topic_id_partition.partition
     request = ReadRequest(topic=partition.topic, partition=number, offset=offset, max_records=count)
     try:
         read = await forwarder.read(request, _COPIED_BYTES, timeout_ms)
@@ -162,12 +163,14 @@ def _read_of(start_offset: int, end_offset: int, deliverable: Sequence[tuple[Rec
 
 
 def _deliverable(
-    outcome: FetchOutcome, found: Sequence[tuple[int, RecordBatchHeader]]
+    outcome: FetchOutcome, located_batches: Sequence[tuple[int, RecordBatchHeader]]
 ) -> Iterator[tuple[RecordBatchHeader, Buffer]]:
-    transactions = [(each.first_offset, each.producer_id) for each in outcome.aborted_transactions or ()]
+    transactions = [
+        (transaction.first_offset, transaction.producer_id) for transaction in outcome.aborted_transactions or ()
+    ]
     aborted, data = (AbortedBatches(transactions), bytes(outcome.records)) if transactions else (None, b"")
     view = memoryview(outcome.records)
-    for position, header in found:
+    for position, header in located_batches:
         is_aborted = aborted is not None and aborted.include(data, position, header)
         if header.record_count and not header.is_control and not is_aborted:
             yield header, view[position : position + header.size_bytes]

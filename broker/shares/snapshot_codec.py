@@ -32,7 +32,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
-    """The bytes must have passed `check_snapshot`, or come from `encode_snapshot`."""
+    """Decodes a snapshot. The bytes must have passed `check_snapshot`, or come from `encode_snapshot`."""
     start_offset, leader_epoch, log_epoch = _START.unpack_from(data)
     end = len(data) - (len(data) - _START.size) % _RANGE.size
     ranges = _RANGE.iter_unpack(data[_START.size : end])
@@ -46,7 +46,7 @@ def decode_snapshot(data: bytes) -> Snapshot:
 
 
 def used_by(data: bytes, leader_epoch: int) -> bytes:
-    """The snapshot with this leader epoch, unless it has one."""
+    """Returns the snapshot with this leader epoch, unless it has one."""
     start_offset, own, log_epoch = _START.unpack_from(data)
     return data if own >= 0 else _START.pack(start_offset, leader_epoch, log_epoch) + data[_START.size :]
 
@@ -64,12 +64,13 @@ def check_snapshot(data: bytes) -> bytes:
 
 
 def snapshot_problem(snapshot: Snapshot) -> str:
-    """Why a snapshot from a client cannot be stored; "" if it can."""
+    """Returns why a snapshot from a client cannot be stored; "" if it can."""
     if snapshot.start_offset < 0:
         return "the start offset must not be negative"
     if len(snapshot.ranges) > RANGES_MAX:
         return f"a snapshot may have at most {RANGES_MAX} ranges"
-    next_offset, tried = snapshot.start_offset, 0
+    next_offset = snapshot.start_offset
+    tried = 0
     for first, last, state, count in snapshot.ranges:
         if not next_offset <= first <= last < _OFFSET_MAX:
             return "the ranges must ascend from the start offset on, without overlap"

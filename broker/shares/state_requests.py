@@ -32,7 +32,7 @@ _PARTITION_BYTES: Final = 256
 async def ask_over(
     links: Links, broker_id: BrokerId, request: ShareStateRequest, timeout_ms: int
 ) -> ShareStateResponse:
-    """With its first argument given, the `AskBroker` of a real broker."""
+    """Sends a request to another broker. With its first argument given, this is the `AskBroker` of a real broker."""
     try:
         return (await ask(links.to(broker_id), ForwardedRequest(share_state=request), timeout_ms)).share_state
     except KafkaError as error:
@@ -44,14 +44,17 @@ def partition_request(partition: TopicIdPartition, **fields: Any) -> SharePartit
 
 
 def partition_of(message: SharePartitionRequest) -> TopicIdPartition:
-    """:raises ValueError: the topic id is not 16 bytes long."""
+    """Returns the partition that a request names.
+
+    :raises ValueError: the topic id is not 16 bytes long.
+    """
     return TopicIdPartition(TopicId(bytes=message.topic_id), message.partition)
 
 
 def requests_for(
     kind: ShareStateRequest.Kind.ValueType, group_id: str, partitions: Iterable[SharePartitionRequest]
 ) -> list[ShareStateRequest]:
-    """The partitions in their order, in as many requests as their size needs."""
+    """Returns the partitions in their order, in as many requests as their size needs."""
     requests: list[ShareStateRequest] = []
     size = _REQUEST_BYTES
     for partition in partitions:
@@ -66,7 +69,7 @@ def requests_for(
 async def answers_of(
     ask_broker: AskBroker, broker_id: BrokerId, request: ShareStateRequest, timeout_ms: int
 ) -> Sequence[SharePartitionResponse]:
-    """One for each partition of the request.
+    """Asks a broker, and returns one answer for each partition of the request.
 
     :raises NetworkError: there are none, or the request was refused.
     """

@@ -31,9 +31,14 @@ class UpdateChooser:
         _append(self._changes, change)
 
     def next_write(self, records: RecordRuns, sequence: int, stored_sequence: int) -> tuple[int, Snapshot, int]:
-        """The last three fields of a `StateWrite`. An update follows only a write that is known to be stored."""
+        """Returns the last three fields of a `StateWrite`.
+
+        An update follows only a write that is known to be stored.
+        """
         is_confirmed = self._sent_sequence == stored_sequence
-        changes, self._changes, self._sent_sequence = self._changes, [], sequence
+        changes = self._changes
+        self._changes = []
+        self._sent_sequence = sequence
         self._updates_left -= 1 + len(changes) // _RANGES_PER_RECORD
         if is_confirmed and self._updates_left >= 0:
             return sequence, Snapshot(records.start_offset, tuple(changes)), stored_sequence
@@ -44,23 +49,23 @@ class UpdateChooser:
 
 
 def updates_after(snapshot: Snapshot) -> int:
-    """How many small updates may follow this snapshot."""
+    """Returns how many small updates may follow this snapshot."""
     return min(len(snapshot.ranges) // _RANGES_PER_RECORD, UPDATES_MAX)
 
 
 def updated(snapshot: Snapshot, updates: Sequence[Snapshot]) -> Snapshot:
-    """The snapshot that the leader had at the last of these updates."""
+    """Returns the snapshot that the leader had at the last of these updates."""
     ranges = list(snapshot.ranges)
-    for new in (each for update in updates for each in update.ranges):
+    for new in (span for update in updates for span in update.ranges):
         low = bisect_left(ranges, new.first_offset, key=attrgetter("last_offset"))
         high = bisect_right(ranges, new.last_offset, key=attrgetter("first_offset"))
         before = [old._replace(last_offset=new.first_offset - 1) for old in ranges[low:high][:1]]
         after = [old._replace(first_offset=new.last_offset + 1) for old in ranges[low:high][-1:]]
-        ranges[low:high] = [each for each in (*before, new, *after) if each.first_offset <= each.last_offset]
+        ranges[low:high] = [span for span in (*before, new, *after) if span.first_offset <= span.last_offset]
     joined: list[StateRange] = []
-    for each in ranges:
-        if each.first_offset >= updates[-1].start_offset:  # no range spans it: those below it are final
-            _append(joined, each)
+    for span in ranges:
+        if span.first_offset >= updates[-1].start_offset:  # no range spans it: those below it are final
+            _append(joined, span)
     return updates[-1]._replace(ranges=tuple(joined))
 
 

@@ -29,7 +29,7 @@ class StateWriter:
     """One for all groups of a broker."""
 
     def __init__(self, store: StateStore, start: Callable[[Coroutine[Any, Any, None]], None]) -> None:
-        """`start` runs a coroutine up to its first wait, and the rest in a task."""
+        """Creates the writer. `start` runs a coroutine up to its first wait, and the rest in a task."""
         self._store = store
         self._start = start
         self._changed: dict[str, dict[ChangedPartition, None]] = {}  # a group is here until its last write has ended

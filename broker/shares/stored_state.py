@@ -79,13 +79,15 @@ class StateStore(Protocol):
     async def load(
         self, group_id: str, partition: TopicIdPartition, leader_epoch: LeaderEpoch
     ) -> LoadedState | ErrorCode:
-        """The committed state, with a new state epoch that fences every earlier one."""
+        """Loads the committed state, with a new state epoch that fences every earlier one."""
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        """One error code for each partition's write; NONE once all in-sync replicas have it. It is safe to retry.
+        """Stores the writes.
+
+        Returns one error code for each partition; NONE once all in-sync replicas have its write. It is safe to retry.
 
         It has no task of its own before its first wait (`start_eagerly`).
         """
 
     async def check(self, group_id: str, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:
-        """NONE if the state epoch still holds. Writes nothing."""
+        """Returns NONE if the state epoch still holds. Writes nothing."""

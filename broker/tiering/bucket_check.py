@@ -90,13 +90,14 @@ class BucketCheck:
         await self._step("read", bucket.read_marker())
         bucket.refusal = ""
         bucket.was_checked.set()
-        errors = sum(bucket.counts["errors", each] for each in ("put", "list", "delete"))
+        errors = sum(bucket.counts["errors", operation] for operation in ("put", "list", "delete"))
         if errors != self._probed_errors:
             if self._checks < 0:  # probes must not pile up in a bucket that refuses to delete them
                 await self._tidy(None)
             self._checks = -1
             await self._tidy(await self._put_probe())
-            self._probed_errors, self._checks = errors, 0
+            self._probed_errors = errors
+            self._checks = 0
         elif self._checks == _TIDY_AFTER:
             await self._tidy(None)
         self._checks += 1
@@ -109,7 +110,8 @@ class BucketCheck:
         self._bucket.failed_key = ""
 
     async def _put_probe(self) -> str:
-        key, store = self._folder + os.urandom(8).hex(), self._bucket.store
+        key = self._folder + os.urandom(8).hex()
+        store = self._bucket.store
         await self._step("put", store.put(key, _CONTENT))
         if await self._step("read", store.get(key, 1)) != _CONTENT[1:]:
             raise BucketError("the bucket returns other bytes than it was given")
@@ -119,12 +121,12 @@ class BucketCheck:
         """Deletes this broker's probes. None of them can still become the marker."""
 
         async def keys() -> list[str]:
-            return [each.key async for each in self._bucket.store.list(self._folder)]
+            return [listed.key async for listed in self._bucket.store.list(self._folder)]
 
-        found = await self._step("list", keys())
-        if probe is not None and probe not in found:
+        listed_keys = await self._step("list", keys())
+        if probe is not None and probe not in listed_keys:
             raise BucketError("the bucket does not list an object that it was given")
-        for key in found:
+        for key in listed_keys:
             if key != self._bucket.marker:
                 await self._step("delete", self._bucket.store.delete(key))
 
@@ -139,7 +141,7 @@ class BucketCheck:
             raise BucketError("the controllers have not recorded the bucket's marker yet")
 
     async def _step(self, verb: str, call: Awaitable[T]) -> T:
-        """A call that takes long is reported, and may still succeed."""
+        """Runs one step of the check. A call that takes long is reported, and may still succeed."""
         slow = f"cannot {verb} objects: no answer for {_ANSWER_S_MAX} s"
         timer = asyncio.get_running_loop().call_later(_ANSWER_S_MAX, self._report, slow)
         try:

@@ -27,7 +27,9 @@ async def fill_object(
 
     :raises KafkaError: the log cannot be read there.
     """
-    offset, epoch, newest = writer.end_offset, -1, -1
+    offset = writer.end_offset
+    epoch = -1
+    newest = -1
     if (segment := log.segments.containing(first_batch_offset(log, Offset(offset)))) is not log.segments.active:
         end_offset = min(end_offset, log.segments.end_of(segment))
 
@@ -56,7 +58,9 @@ async def fill_object(
             if writer.is_full:
                 break
             record_batch(producers, read_again, position, header)
-            taken, offset, epoch = position + header.size_bytes, header.next_offset, header.partition_leader_epoch
+            taken = position + header.size_bytes
+            offset = header.next_offset
+            epoch = header.partition_leader_epoch
             newest = max(newest, header.newest_timestamp)
         writer.data += data[:taken]
         if writer.open_bytes >= BLOCK_BYTES:

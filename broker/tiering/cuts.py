@@ -80,8 +80,12 @@ class Cuts:
         self._cut = _Cut(0)
 
     async def take_step(self, request: RoundRequest) -> RoundResponse:
-        """:raises KafkaError: the attempt has failed."""
-        step, hold = request.step, self._transactions.hold
+        """Carries out one step of a round.
+
+        :raises KafkaError: the attempt has failed.
+        """
+        step = request.step
+        hold = self._transactions.hold
         if step == RoundRequest.PREPARE:
             return await self._prepare(request)
         if request.cut_id != (cut := self._cut).cut_id:
@@ -90,10 +94,12 @@ class Cuts:
             await self._hold(request.hold_ms)
         elif step == RoundRequest.TAKE_STARTS:
             led = self._led()
-            cut.starts = {each.key: each.start_offset for each in led}
-            cut.ends = {each.key: each.high_watermark for each in led if each.topic == OFFSETS_TOPIC}
+            cut.starts = {partition.key: partition.start_offset for partition in led}
+            cut.ends = {
+                partition.key: partition.high_watermark for partition in led if partition.topic == OFFSETS_TOPIC
+            }
         elif step == RoundRequest.TAKE_ENDS:
-            cut.ends = {each.key: each.high_watermark for each in self._led()} | cut.ends
+            cut.ends = {partition.key: partition.high_watermark for partition in self._led()} | cut.ends
         elif step == RoundRequest.RELEASE:
             if not hold.is_held:
                 raise RoundError(f"the brokers have not taken their ends within {request.hold_ms} ms")
@@ -103,29 +109,35 @@ class Cuts:
         return RoundResponse()
 
     def _led(self) -> list[Partition]:
-        return [each for each in self._partitions.by_key.values() if each.leader is not None]
+        return [partition for partition in self._partitions.by_key.values() if partition.leader is not None]
 
     async def _prepare(self, request: RoundRequest) -> RoundResponse:
         self._transactions.hold.end()
-        self._cut, wait_ms = _Cut(request.cut_id), int(WAIT_MS * self._partitions.timeout_factor)
+        self._cut = _Cut(request.cut_id)
+        wait_ms = int(WAIT_MS * self._partitions.timeout_factor)
         if not await self._metadata.wait_for(request.round, wait_ms):
             raise RoundError("its metadata are behind")
         ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
-        for transaction, state in [(each, each.metadata) for each in self._transactions.committing()]:
+        for transaction, state in [
+            (transaction, transaction.metadata) for transaction in self._transactions.committing()
+        ]:
             while transaction.is_committing and transaction.metadata is state:
                 if self._partitions.clock.monotonic_ms() > ends_ms:
                     raise RoundError(f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers")
                 await asyncio.sleep(_POLL_S)
         offsets_sum = 0
-        for each in self._led():
-            assert each.leader is not None
-            if each.high_watermark < each.leader.state.leader_epoch_start_offset:  # more may be committed (KIP-207)
-                raise RoundError(f"the new leader of {each} waits for its replicas")
-            offsets_sum += each.start_offset + each.high_watermark
+        for partition in self._led():
+            assert partition.leader is not None
+            if (
+                partition.high_watermark < partition.leader.state.leader_epoch_start_offset
+            ):  # more may be committed (KIP-207)
+                raise RoundError(f"the new leader of {partition} waits for its replicas")
+            offsets_sum += partition.start_offset + partition.high_watermark
         return RoundResponse(offsets_sum=offsets_sum % 2**64)
 
     async def _hold(self, hold_ms: int) -> None:
-        transactions, hold = self._transactions, self._transactions.hold
+        transactions = self._transactions
+        hold = self._transactions.hold
         if any(shard.check() for shard in transactions.shards()):
             raise RoundError("its transaction coordinator is not ready")
         hold.begin(hold_ms)
@@ -138,7 +150,8 @@ class Cuts:
 
     async def _put_tail(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
         response = RoundResponse(offsets_sum=(sum(cut.starts.values()) + sum(cut.ends.values())) % 2**64)
-        wanted, time_slice = list[tuple[Partition, int, int]](), TimeSlice()
+        wanted = list[tuple[Partition, int, int]]()
+        time_slice = TimeSlice()
         for task in request.tasks:
             key = task.before.topic_id, task.before.partition
             if (partition := self._partitions.by_key.get(key)) is None or key not in cut.starts or key not in cut.ends:
@@ -151,33 +164,41 @@ class Cuts:
             await time_slice.pause()
         if behind := [partition for partition, offset, _ in wanted if self._is_far_behind(partition, offset)]:
             raise RoundError(f"{behind[0]} waits for the upload of its older records")
-        tail, size_bytes = Tail(), 0
+        tail = Tail()
+        size_bytes = 0
         for partition, offset, end_offset in wanted:
             removed_below = partition.log.state.removed_below
             while offset < end_offset:
                 piece = _read_piece(partition, offset, end_offset, removed_below)
                 tail.pieces.append(piece)
-                offset, size_bytes = piece.end_offset, size_bytes + len(piece.records)
+                offset = piece.end_offset
+                size_bytes += len(piece.records)
                 if size_bytes >= OBJECT_BYTES:  # this limits the memory
                     await self._put(tail, request.round, response)
-                    tail, size_bytes = Tail(), 0
+                    tail = Tail()
+                    size_bytes = 0
                 await time_slice.pause()
         if tail.pieces:
             await self._put(tail, request.round, response)
         return response
 
     def _is_far_behind(self, partition: Partition, offset: int) -> bool:
-        """Also hurries the partition's uploader, before it comes to that."""
-        log, uploader = partition.log, self._uploaders.get(partition)
+        """Returns True if too much lies beyond this offset for a tail.
+
+        It hurries the partition's uploader before it comes to that.
+        """
+        log = partition.log
+        uploader = self._uploaders.get(partition)
         if log.size_bytes <= BACKLOG_BYTES_MAX or offset < log.segments.base_offset:
             return False
         if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
             uploader.is_flush_wanted = True
-        size_bytes = sum(each.size for each in log.segments.from_offset(offset)) - position_of(log, offset)
+        size_bytes = sum(segment.size for segment in log.segments.from_offset(offset)) - position_of(log, offset)
         return size_bytes > 2 * BACKLOG_BYTES_MAX
 
     async def _put(self, tail: Tail, number: int, response: RoundResponse) -> None:
-        key, data = tail_key(self._bucket.prefix, number, os.urandom(8)), tail.SerializeToString()
+        key = tail_key(self._bucket.prefix, number, os.urandom(8))
+        data = tail.SerializeToString()
         await put_checked(self._bucket, key, data)
         response.tails.add(key=key, round=number, crc=crc32c(data))
 
@@ -191,10 +212,12 @@ async def put_checked(bucket: Bucket, key: str, data: bytes) -> None:
 
 def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, number: int) -> int:
     """Completes `entry`, which has the start and the end. Returns the first offset that the new tail must have."""
-    log, before, end_offset = partition.log, task.before, entry.end_offset
+    log = partition.log
+    before = task.before
+    end_offset = entry.end_offset
 
     def goes_on_at(offset: int, leader_epoch: int) -> bool:
-        """False if the log has other records below `offset` by now, or has dropped tombstones after it."""
+        """Returns False if the log has other records below `offset` by now, or has dropped tombstones after it."""
         return log.state.removed_below <= offset <= end_offset and partition.continues(offset, leader_epoch)
 
     last_epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
@@ -203,25 +226,30 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
     if task.is_tiered:
         if end_offset < task.objects_end or not partition.continues_bucket:
             raise RoundError(f"{partition} does not continue its objects")
-        entry.start_offset, offset = task.objects_start, task.objects_end
+        entry.start_offset = task.objects_start
+        offset = task.objects_end
     elif has_objects and task.objects_start <= entry.start_offset:
         offset = max(entry.start_offset, task.objects_end)
     else:
         offset = entry.start_offset
     if partition.config.remote_log_copy_disable:
-        entry.is_left_out, entry.tails_offset = True, end_offset
+        entry.is_left_out = True
+        entry.tails_offset = end_offset
         return end_offset
     is_covered = before.first_round and before.tails_offset <= offset <= before.end_offset
     if is_covered and goes_on_at(before.end_offset, before.last_leader_epoch):
-        entry.first_round, entry.tails_offset = before.first_round, before.tails_offset
+        entry.first_round = before.first_round
+        entry.tails_offset = before.tails_offset
         return before.end_offset
-    entry.first_round, entry.tails_offset = number, offset
+    entry.first_round = number
+    entry.tails_offset = offset
     return offset
 
 
 def _read_piece(partition: Partition, offset: int, end_offset: int, removed_below: int) -> Tail.Piece:
-    """`removed_below` is the log's value when the first piece was read."""
-    log, state = partition.log, partition.log.state
+    """Reads the next piece of a tail. `removed_below` is the log's value when the first piece was read."""
+    log = partition.log
+    state = partition.log.state
     if partition.leader is None or log.closed or log.log_end_offset < end_offset:
         raise RoundError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.

@@ -27,8 +27,11 @@ _COUNTERS: Final = (
 
 
 def describe_bucket(tiering: Tiering, url: str, image: Callable[[], MetadataImage]) -> BucketDescription:
-    """The size is that of the whole cluster, which every broker has in its metadata."""
-    size_bytes = sum(each.size_bytes for each in image().remote_logs.values())
+    """Describes the bucket for the status.
+
+    The size is that of the whole cluster, which every broker has in its metadata.
+    """
+    size_bytes = sum(record.size_bytes for record in image().remote_logs.values())
     return BucketDescription(url=url, size_bytes=size_bytes, restorable_age_ms=_restorable_age_ms(tiering))
 
 
@@ -38,10 +41,14 @@ def _restorable_age_ms(tiering: Tiering) -> int:
 
 
 def bucket_families(tiering: Tiering) -> Iterator[Family]:
-    """Each partition is counted by its leader, so that dashboards can add up the brokers."""
+    """Yields the metrics of the bucket.
+
+    Each partition is counted by its leader, so that dashboards can add up the brokers.
+    """
     for name, what, operation, documentation in _COUNTERS:
         yield counter(f"{name}_total", documentation, tiering.bucket.counts[what, operation])
-    lags, sizes = Counter[str](), Counter[str]()
+    lags = Counter[str]()
+    sizes = Counter[str]()
     for partition, uploader in tiering.uploaders.items():
         if partition.leader is uploader.leader and not partition.log.closed:
             is_copied = not partition.config.remote_log_copy_disable

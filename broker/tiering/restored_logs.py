@@ -42,7 +42,9 @@ class RestoredPartition:
     """The replicas of one partition that are on this machine."""
 
     def __init__(self, entry: RoundPartition, record: RemoteLogRecord, logs: Sequence[PartitionLog]) -> None:
-        self.entry, self.record, self.logs = entry, record, logs
+        self.entry = entry
+        self.record = record
+        self.logs = logs
         start = record.end_offset if record.is_tiered else entry.start_offset
         self.start_offset = Offset(entry.end_offset if entry.is_left_out and not record.is_tiered else start)
         self.complete_below: int = self.start_offset  # compaction may have removed the last records before it
@@ -86,8 +88,8 @@ class RestoredPartition:
                 empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), epoch)
                 log.append_as_follower(empty, now_ms=now_ms, gaps=True)
             log.advance_log_start_to(self.start_offset)
-            writing = [ProducerId(each) for each in log.producer_states]
-            writing = [each for each in writing if log.open_transaction(each) is not None]
+            writing = [ProducerId(producer_id) for producer_id in log.producer_states]
+            writing = [producer_id for producer_id in writing if log.open_transaction(producer_id) is not None]
             for producer_id in writing:
                 marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
                 log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
@@ -109,7 +111,9 @@ class RestoredPartition:
 async def write_logs(
     store: Store, state: Round, partitions: Mapping[PartitionKey, RestoredPartition], leader_epoch: LeaderEpoch
 ) -> None:
-    """:raises UnreadableObjectError: the round is not complete.
+    """Writes the records of a round into the restored logs.
+
+    :raises UnreadableObjectError: the round is not complete.
     :raises KafkaError: the bucket or a disk has failed.
     """
 
@@ -127,12 +131,14 @@ async def write_logs(
         return tail.round, decode_tail(tail, await store.get(tail.key))
 
     blocks = [
-        block async for found in _in_order(partial(begin, each) for each in partitions.values()) for block in found
+        block
+        async for own_blocks in _in_order(partial(begin, partition) for partition in partitions.values())
+        for block in own_blocks
     ]
-    async with aclosing(_in_order(partial(get_block, *each) for each in blocks)) as downloads:
+    async with aclosing(_in_order(partial(get_block, *block) for block in blocks)) as downloads:
         async for partition, block, data in downloads:
             partition.append(block.base_offset, block.end_offset, data, state.time_ms)
-    async with aclosing(_in_order(partial(get_tail, each) for each in state.tails)) as tails:
+    async with aclosing(_in_order(partial(get_tail, tail) for tail in state.tails)) as tails:
         async for number, tail in tails:
             for piece in tail.pieces:
                 wanted = partitions.get((piece.topic_id, piece.partition))
@@ -161,7 +167,8 @@ def _fence_producers(log: PartitionLog, leader_epoch: LeaderEpoch, now_ms: int) 
 
     A coordinator must not repeat the markers of a decided transaction: they could commit a part of the next one.
     """
-    replay, offset = TransactionReplay(str(log.topic_partition)), log.log_start_offset
+    replay = TransactionReplay(str(log.topic_partition))
+    offset = log.log_start_offset
     while data := log.read(offset, max_bytes=1 << 20, end_offset=log.log_end_offset):
         for position, header in batches(data):
             batch = data[position : position + header.size_bytes]

@@ -110,7 +110,8 @@ class Rounds:
     async def run(self) -> None:
         retry_ms = _RETRY_MS
         while True:
-            began_ms, pause_ms = self._clock.monotonic_ms(), _RETRY_MS
+            began_ms = self._clock.monotonic_ms()
+            pause_ms = _RETRY_MS
             if self.is_in_charge:
                 try:
                     await self._make_if_due()
@@ -156,9 +157,11 @@ class Rounds:
                     return
 
     def report(self) -> None:
-        now_ms, problems = self._clock.monotonic_ms(), self._partitions.problems
+        now_ms = self._clock.monotonic_ms()
+        problems = self._partitions.problems
         if not self.is_in_charge:
-            self._current_since_ms, self.current_ms = now_ms, None
+            self._current_since_ms = now_ms
+            self.current_ms = None
         if now_ms - self._current_since_ms < self._config.backup_interval_ms + BEHIND_MS:
             problems.clear("", NONE_ID, ProblemKind.BACKUP_BEHIND)
             return
@@ -179,11 +182,13 @@ class Rounds:
                     logger.info("round_failed error=%s", error)
                 self._error = str(error)
                 raise
-            self._current_since_ms, self._error = began_ms, ""
+            self._current_since_ms = began_ms
+            self._error = ""
 
     async def _make(self, image: MetadataImage) -> int:
         """Returns the wall time up to which the bucket has everything."""
-        leaders, now_ms = _leaders(image), self._clock.wall_ms()
+        leaders = _leaders(image)
+        now_ms = self._clock.wall_ms()
         last = self.last if image.round_number == self._claimed else None
         is_full = last is None or (
             not 0 <= now_ms - last.full_ms < min(FULL_EVERY_MS, self._config.backup_retention_ms)
@@ -249,7 +254,10 @@ class Rounds:
             raise RoundError("the metadata are behind")
 
     async def _delete_abandoned_tails(self) -> None:
-        """While one broker keeps failing, the others put their tails again and again, and no sweep runs."""
+        """Deletes the tails of rounds that have failed.
+
+        While one broker keeps failing, the others put their tails again and again, and no sweep runs.
+        """
         if self._abandoned:
             for key in [key async for key, _ in self._bucket.list(self._bucket.prefix + ROUNDS)]:
                 if round_of_tail(key) in self._abandoned:
@@ -257,18 +265,16 @@ class Rounds:
             self._abandoned.clear()
 
     async def _put_tails(self, image: MetadataImage, before: Round, cut_id: int) -> list[RoundResponse]:
-        entries = {(each.topic_id, each.partition): each for each in before.partitions}
+        entries = {(entry.topic_id, entry.partition): entry for entry in before.partitions}
         requests = {
-            each: RoundRequest(step=RoundRequest.PUT_TAIL, cut_id=cut_id, round=image.end_offset)
-            for each in _leaders(image)
+            broker_id: RoundRequest(step=RoundRequest.PUT_TAIL, cut_id=cut_id, round=image.end_offset)
+            for broker_id in _leaders(image)
         }
         time_slice = TimeSlice()
         for _, partition in image.partitions():
             assert partition.leader is not None
-            key, record = (
-                (partition.topic_id.bytes, partition.partition),
-                image.remote_log(partition.topic_id_partition),
-            )
+            key = (partition.topic_id.bytes, partition.partition)
+            record = image.remote_log(partition.topic_id_partition)
             requests[partition.leader].tasks.add(
                 before=entries.get(key) or RoundPartition(topic_id=key[0], partition=key[1]),
                 objects_start=record.start_offset,
@@ -280,7 +286,8 @@ class Rounds:
         return await self._ask_each(requests, _PUT_MS_MAX)
 
     async def _put(self, name: RoundName, state: Round, image: MetadataImage) -> None:
-        whole, time_slice = Round(), TimeSlice()
+        whole = Round()
+        time_slice = TimeSlice()
         whole.CopyFrom(state)
         for record in image.to_records():
             whole.records.append(record)
@@ -300,8 +307,11 @@ class Rounds:
         return await self._ask_each(dict.fromkeys(brokers, request), self._step_ms)
 
     async def _ask_each(self, requests: Mapping[BrokerId, RoundRequest], timeout_ms: int) -> list[RoundResponse]:
-        """A broker that is paused is not waited for once it is fenced: other brokers lead its partitions then."""
-        tasks = [asyncio.create_task(self._ask(*each, timeout_ms)) for each in requests.items()]
+        """Sends each broker its request, and returns all responses.
+
+        A broker that is paused is not waited for once it is fenced: other brokers lead its partitions then.
+        """
+        tasks = [asyncio.create_task(self._ask(*request, timeout_ms)) for request in requests.items()]
         try:
             while tasks and (await asyncio.wait(tasks, timeout=1))[1]:
                 for broker_id in requests:
@@ -323,7 +333,10 @@ def _maker(image: MetadataImage) -> BrokerId | None:
 
 
 def _leaders(image: MetadataImage) -> list[BrokerId]:
-    """:raises RoundError: a partition has none. Its older end would tear the transactions that it has had since."""
+    """Returns the brokers that lead partitions.
+
+    :raises RoundError: a partition has none. Its older end would tear the transactions that it has had since.
+    """
     leaders = set()
     for topic, partition in image.partitions():
         if partition.leader is None:
@@ -333,13 +346,13 @@ def _leaders(image: MetadataImage) -> list[BrokerId]:
 
 
 def _epochs(image: MetadataImage) -> list[tuple[object, int]]:
-    return [(each.topic_id, each.leader_epoch) for _, each in image.partitions()]
+    return [(partition.topic_id, partition.leader_epoch) for _, partition in image.partitions()]
 
 
-def _is_same(one: MetadataImage, other: MetadataImage) -> bool:
-    """True if only rounds were claimed between them."""
-    return replace(one, end_offset=other.end_offset, round_number=other.round_number) == other
+def _is_same(image: MetadataImage, other: MetadataImage) -> bool:
+    """Returns True if only rounds were claimed between them."""
+    return replace(image, end_offset=other.end_offset, round_number=other.round_number) == other
 
 
 def _sum(responses: Iterable[RoundResponse]) -> int:
-    return sum(each.offsets_sum for each in responses)
+    return sum(response.offsets_sum for response in responses)

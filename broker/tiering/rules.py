@@ -26,7 +26,8 @@ class Backlog(NamedTuple):
 def is_upload_due(config: TopicConfig, backlog: Backlog) -> bool:
     wait_ms = WAIT_MS_MAX
     if config.tiered:
-        local_ms, local_bytes = config.kept_on_disk_ms, config.kept_on_disk_bytes
+        local_ms = config.kept_on_disk_ms
+        local_bytes = config.kept_on_disk_bytes
         wait_ms = min(wait_ms, config.segment_ms, wait_ms if local_ms < 0 else local_ms)
         lag_ms = local_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
         lag_bytes = local_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
@@ -63,10 +64,13 @@ def retained_from(
 
 
 def ages_of(objects: Sequence[RemoteObject]) -> list[SegmentAge]:
-    """For retention, an object is like a segment."""
+    """Describes objects as segments, so that the same rules of retention apply."""
     return [
         SegmentAge(
-            Offset(end_of(each)), records_bytes_of(each), max(it.max_timestamp for it in each.blocks), each.created_ms
+            Offset(end_of(entry)),
+            records_bytes_of(entry),
+            max(block.max_timestamp for block in entry.blocks),
+            entry.created_ms,
         )
-        for each in objects
+        for entry in objects
     ]

@@ -53,26 +53,29 @@ class Sweeper:
 
         :raises BucketError: try again.
         """
-        bucket, now_ms = self._bucket, self._clock.wall_ms()
+        bucket = self._bucket
+        now_ms = self._clock.wall_ms()
         is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms)
         if last.name == self._last and not is_due:
             return 0
         keys = [key async for key, _ in bucket.list(bucket.prefix + ROUNDS)]
-        older = [each for each in round_names(keys) if each.number < last.name.number]
+        older = [name for name in round_names(keys) if name.number < last.name.number]
         kept = kept_rounds(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
-        count = await _delete_all(bucket, _each(each.key for each in older if each not in kept))
-        numbers, needed = {each.number for each in kept}, {each.key for each in last.state.tails}
+        count = await _delete_all(bucket, _each(name.key for name in older if name not in kept))
+        numbers = {name.number for name in kept}
+        needed = {tail.key for tail in last.state.tails}
         tails = {key: number for key in keys if (number := round_of_tail(key)) is not None and key not in needed}
         count += await _delete_all(
             bucket, _each(key for key, number in tails.items() if number <= last.name.number and number not in numbers)
         )
-        owned = {f"{each}/" for each in named_clusters(keys, last.name.cluster_id, OWNS)}
+        owned = {f"{cluster_id}/" for cluster_id in named_clusters(keys, last.name.cluster_id, OWNS)}
         if is_due or owned - bucket.owned or [*kept, last.name][0] != self._horizon:
             bucket.owned |= owned
             for prefix in sorted(owned):
                 count += await _delete_all(bucket, (key async for key, _ in bucket.list(prefix) if not Name.of(key)))
             count += await sweep(bucket, await self._oldest_image(kept) or last.image)
-            self._horizon, self._swept_ms = [*kept, last.name][0], now_ms
+            self._horizon = [*kept, last.name][0]
+            self._swept_ms = now_ms
         self._last = last.name
         return count
 
@@ -88,8 +91,8 @@ def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_
 
     A round stands for the time up to the next one. So the last state of an idle cluster outlives its next change.
     """
-    full = [each for each in older if each.is_full and retention_ms]
-    return [each for each, after in pairwise([*full, last]) if now_ms is None or now_ms < after.time_ms + retention_ms]
+    full = [name for name in older if name.is_full and retention_ms]
+    return [name for name, after in pairwise([*full, last]) if now_ms is None or now_ms < after.time_ms + retention_ms]
 
 
 async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
@@ -106,11 +109,13 @@ async def _each(keys: Iterable[str]) -> AsyncIterator[str]:
 
 
 async def _delete_all(bucket: Bucket, keys: AsyncIterator[str]) -> int:
-    count, doomed = 0, []
+    count = 0
+    doomed = []
     async for key in keys:
         doomed.append(key)
         if len(doomed) >= _DELETES_MAX:
-            count, doomed = count + await _delete(bucket, doomed), []
+            count += await _delete(bucket, doomed)
+            doomed = []
     return count + await _delete(bucket, doomed)
 
 
@@ -122,7 +127,10 @@ async def _delete(bucket: Bucket, keys: list[str]) -> int:
 
 
 async def _unneeded(bucket: Bucket, horizon: MetadataImage) -> AsyncIterator[str]:
-    """Most are known by their names. A partition's list is read only if the others do not add up to its size."""
+    """Yields the keys of the objects that are no longer needed.
+
+    Most are known by their names. A partition's list is read only if the others do not add up to its size.
+    """
     sizes: Counter[TopicIdPartition] = Counter()
     async for key, name, size_bytes in _settled(bucket, horizon, None):
         record = horizon.remote_log(name.partition)
@@ -133,7 +141,7 @@ async def _unneeded(bucket: Bucket, horizon: MetadataImage) -> AsyncIterator[str
     for partition, size_bytes in sizes.items():
         if size_bytes != (record := horizon.remote_log(partition)).size_bytes:
             try:
-                listed = {each.key for each in (await ObjectList.load(bucket, record)).objects}
+                listed = {entry.key for entry in (await ObjectList.load(bucket, record)).objects}
             except UnreadableObjectError as error:  # its leader reports that
                 logger.warning("sweep_skipped partition=%s error=%s", partition, error)
                 continue

@@ -82,7 +82,8 @@ class Tiering:
         self.downloads: Final = Downloads(bucket, clock)
         self.uploaders: Final[dict[Partition, Uploader]] = {}
         # An upload holds its object twice: as it was sent, and as it was read back.
-        self.small_uploads, self.large_uploads = asyncio.Semaphore(8), asyncio.Semaphore(2)
+        self.small_uploads = asyncio.Semaphore(8)
+        self.large_uploads = asyncio.Semaphore(2)
         self._config = config
         self._partitions = replicas.partitions
         self._metadata = metadata
@@ -133,8 +134,10 @@ class Tiering:
         self._start("rounds", self.rounds.run)
 
     async def stop(self) -> None:
-        histories = [each.history for each in self._partitions.by_key.values() if each.history is not None]
-        await end_tasks(*self._tasks.values(), *(each.loading for each in histories))
+        histories = [
+            partition.history for partition in self._partitions.by_key.values() if partition.history is not None
+        ]
+        await end_tasks(*self._tasks.values(), *(history.loading for history in histories))
         await self.downloads.close()
         await self.rounds.close()
 
@@ -164,7 +167,9 @@ class Tiering:
         if now_ms >= self._scrub_ms:
             self._scrub_ms = now_ms + _SCRUB_MS
             self._start("scrub", self.scrub)
-        for partition in [each for each, uploader in self.uploaders.items() if each.leader is not uploader.leader]:
+        for partition in [
+            partition for partition, uploader in self.uploaders.items() if partition.leader is not uploader.leader
+        ]:
             del self.uploaders[partition]
         for partition in self._partitions.by_key.values():
             assert partition.history is not None
@@ -178,7 +183,7 @@ class Tiering:
     def start_afresh(self) -> None:
         """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
         self.downloads.forget_unused(at_once=True)
-        for history in filter(None, (each.history for each in self._partitions.by_key.values())):
+        for history in filter(None, (partition.history for partition in self._partitions.by_key.values())):
             history.damaged.clear()
             history.list_error = None
         for uploader in self.uploaders.values():
@@ -193,7 +198,7 @@ class Tiering:
         if leader.wants_producers:
             self._start(leader, uploader.prepare_producers)
         log = partition.log  # what no replica has intact is read from the bucket
-        lost = [each.end_offset for each in log.damage.unrepairable if each.end_offset <= log.uploaded_below]
+        lost = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
         if (start := min(max([partition.start_offset, *lost]), partition.high_watermark)) > log.log_start_offset:
             try:
                 leader.advance_log_start_to(Offset(start))
@@ -205,7 +210,7 @@ class Tiering:
     async def commit(
         self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
     ) -> ErrorCode:
-        """Has the controllers replace `old` by `new`, and waits until this broker's metadata show their answer."""
+        """Asks the controllers to replace `old` by `new`, and waits until this broker's metadata show their answer."""
         command = CommitRemoteLogCommand(
             broker_id=self._partitions.broker_id,
             broker_epoch=self._broker_epoch(),
@@ -221,7 +226,7 @@ class Tiering:
         return ErrorCode.of(response.error_code)
 
     async def _commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
-        """For DeleteRecords. It needs nothing from the bucket."""
+        """Commits a new start offset, for DeleteRecords. It needs nothing from the bucket."""
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may come first
             if partition.leader is None:
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -237,7 +242,10 @@ class Tiering:
     # --- the whole bucket ------------------------------------------------------------------------------------
 
     async def back_up_before_stop(self) -> None:
-        """A planned stop of the whole cluster then loses nothing, but it does not wait long for the bucket."""
+        """Asks for a last round before the broker stops.
+
+        A planned stop of the whole cluster then loses nothing, but it does not wait long for the bucket.
+        """
         with suppress(KafkaError):
             await self.rounds.back_up(int(_LAST_ROUND_MS * self._partitions.timeout_factor))
 
@@ -251,8 +259,14 @@ class Tiering:
 
     async def scrub(self) -> None:
         """Checks a random block, and one that was damaged: somebody may have put its object back."""
-        histories = [each.history for each in self._partitions.by_key.values() if each.history is not None]
-        lists = [(it, it.known_list) for each in self.uploaders if (it := each.history) is not None]
+        histories = [
+            partition.history for partition in self._partitions.by_key.values() if partition.history is not None
+        ]
+        lists = [
+            (own_history, own_history.known_list)
+            for partition in self.uploaders
+            if (own_history := partition.history) is not None
+        ]
         listed = [(history, known.objects) for history, known in lists if known is not None and known.objects]
         damaged = [(history, block) for history in histories for block in history.damaged]
         samples = [self._random.choice(damaged)] if damaged else []
@@ -270,24 +284,26 @@ class Tiering:
     # --- the status ------------------------------------------------------------------------------------------
 
     def _report_damage(self, partition: Partition, history: History) -> None:
-        name, record, problems = partition.log.topic_partition, partition.remote, self._partitions.problems
+        name = partition.log.topic_partition
+        record = partition.remote
+        problems = self._partitions.problems
         end_offset: int = partition.log.log_start_offset
         if history.damaged or history.list_error is not None:  # another leader may have repaired or deleted that
             with suppress(Downloading, BucketError):
                 history.object_list()
         if history.known_list is None and isinstance(history.list_error, UnreadableObjectError):
-            first_offset, reason = record.start_offset, f"Its list of objects cannot be read: {history.list_error}"
+            first_offset = record.start_offset
+            reason = f"Its list of objects cannot be read: {history.list_error}"
         elif history.damaged:
-            block = min(history.damaged, key=lambda each: each.base_offset)
-            first_offset, end_offset, reason = (
-                block.base_offset,
-                block.end_offset,
-                f"The object {history.damaged[block]}",
-            )
+            block = min(history.damaged, key=lambda block: block.base_offset)
+            first_offset = block.base_offset
+            end_offset = block.end_offset
+            reason = f"The object {history.damaged[block]}"
         elif (
             record.is_tiered and record.end_offset < end_offset and partition.leader is not None and history.is_adopted
         ):
-            first_offset, reason = record.end_offset, "No object has these records"
+            first_offset = record.end_offset
+            reason = "No object has these records"
         else:
             problems.clear(*name, ProblemKind.BUCKET_DAMAGED)
             return
@@ -298,25 +314,31 @@ class Tiering:
         problems.report(*name, ProblemKind.BUCKET_DAMAGED, message, first_offset=first_offset, end_offset=end_offset)
 
     def _is_filling_a_disk(self) -> bool:
-        """Followers count too, because their disks may be smaller. An active segment is not due yet."""
+        """Returns True if records that wait for their upload are filling a disk.
+
+        Followers count too, because their disks may be smaller. An active segment is not due yet.
+        """
         waiting: Counter[DiskGauge] = Counter()
         for partition in self._partitions.by_key.values():
-            log, config = partition.log, partition.config
+            log = partition.log
+            config = partition.config
             if config.tiered and not config.remote_log_copy_disable:
-                size_bytes = sum(each.size for each in log.segments.from_offset(log.uploaded_below)[:-1])
+                size_bytes = sum(segment.size for segment in log.segments.from_offset(log.uploaded_below)[:-1])
                 if size_bytes and is_upload_due(config, Backlog(size_bytes, 0, ends_segment=True)):
                     waiting[log.disk] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
     def _report_backlog(self, now_ms: int) -> None:
         behind = [
-            each
-            for each in self.uploaders.values()
-            if each.behind_since_ms is not None
-            and now_ms - each.behind_since_ms >= (BEHIND_MS_MAX if each.error else SLOW_MS_MAX)
+            uploader
+            for uploader in self.uploaders.values()
+            if uploader.behind_since_ms is not None
+            and now_ms - uploader.behind_since_ms >= (BEHIND_MS_MAX if uploader.error else SLOW_MS_MAX)
         ]
         if behind:
-            reason = next((each.error for each in behind if each.error), "the bucket is slower than the producers")
+            reason = next(
+                (uploader.error for uploader in behind if uploader.error), "the bucket is slower than the producers"
+            )
             finding = f"The uploads of {len(behind)} partitions are behind ({reason[:250]})."
         elif self._is_filling_a_disk():
             finding = "Records that wait for their upload take more than a tenth of a disk's free space."

@@ -87,7 +87,8 @@ class Uploader:
 
     def has_work(self) -> bool:
         """Reads nothing from the bucket."""
-        partition, now_ms = self.partition, self._host.clock.monotonic_ms()
+        partition = self.partition
+        now_ms = self._host.clock.monotonic_ms()
         recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
         if partition.failure is not None or now_ms < self._retry_ms or partition.topic in recovery.unset_topics:
             return False
@@ -104,12 +105,15 @@ class Uploader:
         self._retry_ms = 0
 
     def _is_upload_due(self) -> bool:
-        partition, log = self.partition, self._log
-        offset, stable_offset = max(partition.remote.end_offset, log.log_start_offset), partition.last_stable_offset
+        partition = self.partition
+        log = self._log
+        offset = max(partition.remote.end_offset, log.log_start_offset)
+        stable_offset = partition.last_stable_offset
         if partition.remote.is_tiered and partition.remote.end_offset < offset:
             return True
         if offset >= stable_offset or partition.config.remote_log_copy_disable:
-            self._waiting_since_ms, self.is_flush_wanted = None, False
+            self._waiting_since_ms = None
+            self.is_flush_wanted = False
             return False
         now_ms = self._host.clock.wall_ms()
         self._waiting_since_ms = min(self._waiting_since_ms or now_ms, now_ms)
@@ -120,7 +124,7 @@ class Uploader:
     @property
     def backlog_bytes(self) -> int:
         """The size of what is on the disk, and in none of the partition's objects."""
-        return sum(each.size_bytes for each in self.rest_on_disk())
+        return sum(segment.size_bytes for segment in self.rest_on_disk())
 
     def rest_on_disk(self) -> list[SegmentAge]:
         """Returns the segments, or their parts, that come after the partition's objects."""
@@ -134,11 +138,11 @@ class Uploader:
             except KafkaStorageError:  # the upload reports it
                 return [SegmentAge(Offset(log.log_end_offset + 1), 0, -1, 0)]
         segments = log.segments.from_offset(offset)
-        ends = [*(each.base_offset for each in segments[1:]), log.log_end_offset]
+        ends = [*(segment.base_offset for segment in segments[1:]), log.log_end_offset]
         skipped = [min(self._position[1], segments[0].size)] + [0] * len(segments)
         return [
-            SegmentAge(Offset(end), each.size - position, each.largest[0], each.modified_ms)
-            for each, end, position in zip(segments, ends, skipped, strict=False)
+            SegmentAge(Offset(end), segment.size - position, segment.largest[0], segment.modified_ms)
+            for segment, end, position in zip(segments, ends, skipped, strict=False)
         ]
 
     # --- the steps -------------------------------------------------------------------------------------------
@@ -149,7 +153,8 @@ class Uploader:
             while True:
                 async with self._host.large_uploads if self._is_large() else self._host.small_uploads:
                     self._check()
-                    old, stable_offset = self.partition.remote, self.partition.last_stable_offset
+                    old = self.partition.remote
+                    stable_offset = self.partition.last_stable_offset
                     new = await self._next_record(old)
                 if new is None:
                     break
@@ -160,17 +165,23 @@ class Uploader:
                 if old.end_offset < new.end_offset >= stable_offset:
                     self._waiting_since_ms = self.behind_since_ms = None
                     self.is_flush_wanted = False
-            self.error, self._failures, self.is_review_due = "", 0, False
+            self.error = ""
+            self._failures = 0
+            self.is_review_due = False
         except KafkaError as error:
             if isinstance(error, KafkaStorageError) and self.partition.leader is self.leader:
                 self.partition.suspend(error)
             if not self.error and not isinstance(error, LogChangedError):
                 logger.warning("upload_failed partition=%s error=%s", self.partition, error)
-            self.error, self._failures = str(error), self._failures + 1
+            self.error = str(error)
+            self._failures += 1
             self._retry_ms = self._host.clock.monotonic_ms() + min(_RETRY_MS * self._failures, _RETRY_MS_MAX)
 
     def _is_large(self) -> bool:
-        """An upper bound, because it limits the memory of the uploads."""
+        """Returns True if the next upload may be large.
+
+        This is an upper bound, because it limits the memory of the uploads.
+        """
         may_copy_again = self.is_review_due or self._history.damaged or self.partition.config.compacted
         return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
 
@@ -179,7 +190,8 @@ class Uploader:
             raise LogChangedError(f"this broker no longer leads {self.partition}")
 
     async def _next_record(self, old: RemoteLogRecord) -> RemoteLogRecord | None:
-        partition, log = self.partition, self._log
+        partition = self.partition
+        log = self._log
         if old.recovery_offset != self._host.recovery.offset:
             new = await self._adopt(old)
             # Rounds from before the recovery may have higher generations, and must not settle the objects to come.
@@ -230,7 +242,8 @@ class Uploader:
 
     def _usable(self, objects: list[RemoteObject], start: int) -> list[RemoteObject]:
         """Returns the first objects, up to one that must be uploaded again."""
-        partition, log = self.partition, self._log
+        partition = self.partition
+        log = self._log
         if not objects or (partition.config.remote_log_copy_disable and partition.continues_bucket):
             return objects
         if partition.config.compacted:
@@ -241,17 +254,18 @@ class Uploader:
             if lacks_tombstones or is_large or not partition.continues_bucket:
                 return []
         damaged = {block.key for block in self._history.damaged}
-        for index, each in enumerate(objects) if damaged or not partition.continues_bucket else ():
-            is_on_disk = max(each.base_offset, start) >= log.log_start_offset
-            if (each.key in damaged and is_on_disk) or not partition.continues(
-                end_of(each), each.blocks[-1].leader_epoch
+        for index, entry in enumerate(objects) if damaged or not partition.continues_bucket else ():
+            is_on_disk = max(entry.base_offset, start) >= log.log_start_offset
+            if (entry.key in damaged and is_on_disk) or not partition.continues(
+                end_of(entry), entry.blocks[-1].leader_epoch
             ):
                 return objects[:index]
         return objects
 
     async def _copy_again(self, old: RemoteLogRecord, kept: list[RemoteObject]) -> RemoteLogRecord:
         """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""
-        log, stable_offset = self._log, self.partition.last_stable_offset
+        log = self._log
+        stable_offset = self.partition.last_stable_offset
         if stable_offset < max(log.state.removed_below, old.end_offset if self.partition.continues_bucket else 0):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
         if old.is_tiered or (kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below)):
@@ -262,15 +276,19 @@ class Uploader:
         self, old: RemoteLogRecord, earlier: list[RemoteObject], start: int, *, up_to: int | None = None
     ) -> RemoteLogRecord:
         """Uploads the object after `earlier`, or as many as reach `up_to`. Returns the record that lists them."""
-        partition, log, host = self.partition, self._log, self._host
-        objects = [each for each in earlier if end_of(each) > start]
-        removed_below, truncations = log.state.removed_below, log.truncations
+        partition = self.partition
+        log = self._log
+        host = self._host
+        objects = [entry for entry in earlier if end_of(entry) > start]
+        removed_below = log.state.removed_below
+        truncations = log.truncations
         # Resume a long copy after a failed call. If it restarted each time, it might never finish.
         basis = old.generation, start, len(objects), removed_below, truncations
         if self._unfinished[0] == basis:
             objects = self._unfinished[1]
         self._unfinished = basis, objects
-        offset, stable_offset = end_of(objects[-1]) if objects else start, partition.last_stable_offset
+        offset = end_of(objects[-1]) if objects else start
+        stable_offset = partition.last_stable_offset
 
         def check() -> None:
             self._check()
@@ -291,7 +309,8 @@ class Uploader:
             if writer.data != await host.bucket.get(writer.entry.key):  # some servers store what was damaged on its way
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
             objects.append(writer.entry)
-            offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
+            offset = writer.end_offset
+            self.leader.uploaded_producers = (writer.end_offset, snapshot)
             # Compaction has removed records in favor of those below `cleaned_by`, so one commit must have them too.
             if offset >= max(up_to or 0, log.state.cleaned_by if partition.config.compacted else 0):
                 break
@@ -307,18 +326,25 @@ class Uploader:
 
     async def prepare_producers(self) -> None:
         """Computes what a new follower needs to begin where the bucket ends. It reads only the disk."""
-        offset, self.leader.wants_producers = self.partition.follower_start, False
+        offset = self.partition.follower_start
+        self.leader.wants_producers = False
         try:
             self.leader.uploaded_producers = offset, encode_producers(await self._producers_at(offset), self._log)
         except KafkaError as error:  # the follower asks again
             logger.warning("producers_not_read partition=%s error=%s", self.partition, error)
 
     async def _adopt(self, old: RemoteLogRecord) -> RemoteLogRecord:
-        """Recovered metadata may be older than the bucket. The newest object that fits then says what was listed."""
-        bucket, partition = self._host.bucket, self.partition
+        """Takes over objects that the metadata do not list.
+
+        Recovered metadata may be older than the bucket. The newest object that fits then says what was listed.
+        """
+        bucket = self._host.bucket
+        partition = self.partition
         listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
-        found = [(name, each) async for each in listing if (name := Name.of(each.key))]
-        for name, listed in sorted(found, key=lambda each: (each[0].generation, each[0].end_offset), reverse=True):
+        candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
+        for name, listed in sorted(
+            candidates, key=lambda candidate: (candidate[0].generation, candidate[0].end_offset), reverse=True
+        ):
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
             try:
@@ -340,9 +366,11 @@ class Uploader:
 
     def _record(self, old: RemoteLogRecord, objects: Sequence[RemoteObject], start: int) -> RemoteLogRecord:
         """Returns the record after `old` that lists what these objects have from `start` on."""
-        new, kept = following(old), [each for each in objects if end_of(each) > start]
-        new.start_offset, new.end_offset = start, end_of(kept[-1]) if kept else start
-        new.size_bytes = sum(each.size_bytes for each in kept)
+        new = following(old)
+        kept = [entry for entry in objects if end_of(entry) > start]
+        new.start_offset = start
+        new.end_offset = end_of(kept[-1]) if kept else start
+        new.size_bytes = sum(entry.size_bytes for entry in kept)
         del new.newest[:]
         new.newest.extend(kept[-2:])
         return new

@@ -234,7 +234,7 @@ def warning_about(
 
 
 def kinds_named(names: Iterable[str]) -> frozenset[WarningKind]:
-    """The kinds with these names.
+    """Returns the kinds with these names.
 
     :raises ValueError: one is unknown; the message lists all
     """

@@ -78,7 +78,10 @@ _COMMON: Final = {
 
 
 def recognize(software: str, client_id: str) -> Library:
-    """The library that names itself so (KIP-511). One that gives no name may be known by its default client id."""
+    """Returns the library that reports this name (KIP-511).
+
+    One that gives no name may be known by its default client id.
+    """
     for part, library in _BY_SOFTWARE.items():
         if part in software or (not software and library is not Library.SDK and client_id.startswith(part)):
             return library
@@ -86,23 +89,26 @@ def recognize(software: str, client_id: str) -> Library:
 
 
 def divides_batches(library: Library) -> bool:
-    """True if the library divides a batch that is refused as too large, and sends its parts."""
+    """Returns True if the library divides a batch that is refused as too large, and sends its parts."""
     return library in (Library.JAVA, Library.SDK)
 
 
 def is_default_client_id(client_id: str) -> bool:
-    """True if a library has chosen the id. Clients that have nothing to do with each other may then share it."""
+    """Returns True if a library has chosen the id.
+
+    Clients that have nothing to do with each other may then share it.
+    """
     return _DEFAULT_ID.fullmatch(client_id) is not None
 
 
 def without_serial_number(client_id: str) -> str:
-    """The id without the number that some libraries give to each producer of a process: "producer-*"."""
+    """Returns the id without the number that some libraries give to each producer of a process: "producer-*"."""
     numbered = _NUMBERED_ID.fullmatch(client_id)
     return client_id if numbered is None else f"{numbered[1]}-*"
 
 
 def settings_of(library: Library) -> dict[str, str]:
-    """The settings that remedies name, as a user of this library writes them."""
+    """Returns the settings that remedies name, as a user of this library writes them."""
     if library is Library.UNKNOWN:
         spelled = {name: f"{java} (in Python: {python})" for name, (java, _, python) in _SETTINGS.items()}
     else:

@@ -13,12 +13,13 @@ _SEPARATOR: Final = re.compile(r"[-._]")
 
 
 def meant_topic(name: str, topics: Iterable[str]) -> str | None:
-    """The first of the topics from which the name differs by a typing error, or None."""
+    """Returns the first of the topics from which the name differs by a typing error, or None."""
     return next((topic for topic in topics if abs(len(topic) - len(name)) <= 1 and _is_typo(name, topic)), None)
 
 
 def _is_typo(name: str, topic: str) -> bool:
-    words, others = _SEPARATOR.split(name.lower()), _SEPARATOR.split(topic.lower())
+    words = _SEPARATOR.split(name.lower())
+    others = _SEPARATOR.split(topic.lower())
     if len(words) != len(others):
         return False
     differing = [(word, other) for word, other in zip(words, others, strict=True) if word != other]
@@ -28,13 +29,14 @@ def _is_typo(name: str, topic: str) -> bool:
 
 
 def _is_one_slip(word: str, other: str) -> bool:
-    """True for one letter that is missing, wrong, or swapped with the next."""
+    """Returns True for one letter that is missing, wrong, or swapped with the next."""
     shorter, longer = sorted((word, other), key=len)
     length_min = _PLURAL_LENGTH_MIN if longer == f"{shorter}s" else _WORD_LENGTH_MIN
     if len(longer) < length_min or not (word.isalpha() and other.isalpha()):
         return False
     same = next((at for at, letter in enumerate(shorter) if letter != longer[at]), len(shorter))
-    shorter, longer = shorter[same:], longer[same:]
+    shorter = shorter[same:]
+    longer = longer[same:]
     if len(shorter) != len(longer):
         return shorter == longer[1:] and (bool(shorter) or longer == "s")  # but "topic" and "topicB" are two topics
     is_swap = shorter[:2] == longer[1::-1] and shorter[2:] == longer[2:]

@@ -126,7 +126,7 @@ class RecordBatchHeader(Value):
 
 
 def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
-    """The header of the batch that begins at `position`.
+    """Returns the header of the batch that begins at `position`.
 
     Checks nothing but the size.
 
@@ -183,14 +183,16 @@ def _check_bytes(buffer: Buffer, position: int, size_bytes_max: int | None) -> R
 
 
 def check_produced_batch(buffer: Buffer, *, size_bytes_max: int) -> RecordBatchHeader:
-    """Like `check_batch`, but also checks that the buffer is exactly one batch, with a plausible record count.
+    """Checks a batch like `check_batch`, and also that the buffer is exactly one batch with a plausible record count.
 
     :raises CorruptRecordError: also for bytes after the batch.
     :raises InvalidRecordError: there are no records, or the count contradicts other fields.
     :raises UnsupportedCompressionTypeError: the codec is unknown.
     """
     header = _check_bytes(buffer, 0, size_bytes_max)
-    size_bytes, count, compression = len(buffer), header.record_count, header.attributes & COMPRESSION_MASK
+    size_bytes = len(buffer)
+    count = header.record_count
+    compression = header.attributes & COMPRESSION_MASK
     if header.size_bytes != size_bytes:
         raise CorruptRecordError(
             f"there are {size_bytes - header.size_bytes} bytes after the record batch; send only one batch per "
@@ -209,7 +211,7 @@ def check_produced_batch(buffer: Buffer, *, size_bytes_max: int) -> RecordBatchH
 
 
 def batches(buffer: Buffer, position: int = 0) -> Iterator[tuple[int, RecordBatchHeader]]:
-    """Each complete batch in `buffer` as (position, header), without a partial one at the end. Checks no CRC."""
+    """Yields each complete batch in `buffer` as (position, header), without a partial one at the end. Checks no CRC."""
     end = len(buffer)
     while end - position >= HEADER_SIZE:
         header = parse_header(buffer, position)
@@ -222,14 +224,14 @@ def batches(buffer: Buffer, position: int = 0) -> Iterator[tuple[int, RecordBatc
 
 
 def filler(first_offset: int, end_offset: int, leader_epoch: int) -> bytes:
-    """A batch without records that stands for these offsets, like those that compaction leaves."""
+    """Returns a batch without records that stands for these offsets, like those that compaction leaves."""
     delta = end_offset - first_offset - 1
     header = RecordBatchHeader(first_offset, 0, leader_epoch, MAGIC_V2, 0, 0, delta, -1, -1, -1, -1, -1, 0)
     return signed_batch(header, b"")
 
 
 def signed_batch(header: RecordBatchHeader, records: bytes) -> bytes:
-    """The batch with this header and these records, with the right length and CRC."""
+    """Returns the batch with this header and these records, with the right length and CRC."""
     length = HEADER_SIZE - LENGTH_OVERHEAD + len(records)
     batch = bytearray(_HEADER.pack(*header.replace(batch_length=length).as_dict().values()))
     batch += records

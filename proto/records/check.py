@@ -36,7 +36,7 @@ class RecordCheck:
     )
 
     def __init__(self, data: bytes, count: int, position: int = 0, end: int | None = None) -> None:
-        """`data` has `count` uncompressed records, from `position` to `end`, or to its own end."""
+        """Prepares to check `count` uncompressed records in `data`, from `position` to `end` or to its own end."""
         self._data = data
         self._count = count
         self._position = position
@@ -171,7 +171,7 @@ class RecordCheck:
 
 
 def _after_headers(data: bytes, position: int, count: int) -> int:
-    """Where this many headers end that begin at `position`.
+    """Returns the position after `count` headers that begin at `position`.
 
     :raises InvalidRecordError: one has no key.
     """
@@ -203,7 +203,8 @@ def _read_number(data: bytes, position: int, bits: int) -> tuple[int, int]:
     :raises IndexError: the bytes end early.
     """
     byte = data[position]
-    value, shift = byte & 0x7F, 7
+    value = byte & 0x7F
+    shift = 7
     while byte > 0x7F:
         position += 1
         byte = data[position]

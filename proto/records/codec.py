@@ -87,7 +87,7 @@ _COMPRESSORS: Final[Mapping[int, Callable[[bytes], bytes]]] = {1: _gzip, 2: _sna
 
 
 def compression_number(name: str | None) -> int:
-    """The codec's number in the batch header.
+    """Returns the codec's number in the batch header.
 
     :raises UnsupportedCompressionTypeError: for a name that Kafka does not have.
     """
@@ -99,7 +99,8 @@ def compression_number(name: str | None) -> int:
 
 
 def new_builder(size_bytes_max: int) -> Any:
-    """The codec's own builder: `append(offset, timestamp, key, value, headers)` returns None once the batch is full.
+    """Returns the codec's own builder: `append(offset, timestamp, key, value, headers)` returns None once the batch is
+    full.
 
     It accepts the first record whatever its size. The accumulator uses it directly, because a wrapper would take as
     much time as the work itself.
@@ -108,7 +109,7 @@ def new_builder(size_bytes_max: int) -> Any:
 
 
 def build_batch(builder: Any, compression: int) -> bytearray:
-    """The finished batch without a producer id, compressed if that makes it smaller."""
+    """Returns the finished batch without a producer id, compressed if that makes it smaller."""
     data: bytearray = builder.build()
     if compression:
         with memoryview(data) as view:
@@ -142,13 +143,13 @@ def _sign(data: bytearray) -> None:
 
 
 def crc_is_right(buffer: Buffer, position: int, header: RecordBatchHeader) -> bool:
-    """True if the CRC of the batch at `position` matches its bytes."""
+    """Returns True if the CRC of the batch at `position` matches its bytes."""
     with memoryview(buffer) as view, view[position + _CRC_START : position + header.size_bytes] as signed:
         return bool(crc32c(signed) == header.crc)
 
 
 def read_batch(data: bytes) -> Iterator[DecodedRecord]:
-    """The records of one complete batch. They are decompressed at once, and decoded during the iteration.
+    """Decodes the records of one complete batch. They are decompressed at once, and decoded during the iteration.
 
     :raises CorruptRecordError: here or while iterating, where the bytes are not what the header says.
     """
@@ -163,13 +164,16 @@ def read_batch(data: bytes) -> Iterator[DecodedRecord]:
 
 
 def uncompressed_batch(batch: bytes, header: RecordBatchHeader, records: bytes) -> bytes:
-    """The header of `batch` with these uncompressed records. It is only for the codec: length and CRC stay the same."""
+    """Returns a batch with the header of `batch` and these uncompressed records.
+
+    It is only for the codec: length and CRC stay the same.
+    """
     plain = _ATTRIBUTES.pack(header.attributes & ~COMPRESSION_MASK)
     return batch[:_CRC_START] + plain + batch[_CRC_START + 2 : HEADER_SIZE] + records
 
 
 def keys_of(batch: bytes, header: RecordBatchHeader, records: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
-    """The offset delta, the key and whether it is a tombstone, for each record of a complete batch.
+    """Yields the offset delta, the key and whether it is a tombstone, for each record of a complete batch.
 
     `records` are the batch's records, already decompressed.
 
@@ -213,5 +217,8 @@ _DECODE_ERRORS: Final = (
 
 
 def decode_errors() -> tuple[type[Exception], ...]:
-    """Other errors that iterating over `read_batch` may raise. Callers must translate them into CorruptRecordError."""
+    """Returns other errors that iterating over `read_batch` may raise.
+
+    Callers must translate them into CorruptRecordError.
+    """
     return _DECODE_ERRORS

@@ -43,7 +43,9 @@ _FIRST_GUESS_MIN: Final = 64 * 1024
 
 
 def records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = RECORD_BATCH_BYTES_MAX) -> bytes:
-    """The uncompressed records of a complete batch. The default limit fits all that any topic may once have accepted.
+    """Returns the uncompressed records of a complete batch.
+
+    The default limit fits all that any topic may once have accepted.
 
     :raises InvalidRecordError: the uncompressed records are larger than `size_bytes_max`.
     :raises CorruptRecordError: the records cannot be decompressed.
@@ -56,7 +58,9 @@ def records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = RE
 
 
 def produced_records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = DECOMPRESSED_BYTES_MAX) -> bytes:
-    """Like `records_of`, for a batch that a producer has just sent. Refuses what some consumers cannot decompress.
+    """Returns the uncompressed records of a batch that a producer has just sent; see `records_of`.
+
+    Refuses what some consumers cannot decompress.
 
     :raises InvalidRecordError: the records cannot be decompressed, or are larger than `size_bytes_max`. Sending them
         again would not help, so this is not the retriable CorruptRecordError.
@@ -83,7 +87,7 @@ def _check_lz4_frame(descriptor: bytes) -> None:
 
 
 def decompress(data: bytes, compression: int, size_bytes_max: int) -> bytes:
-    """Like `records_of`, for the bytes after the header."""
+    """Decompresses the bytes after the header; see `records_of`."""
     if compression == 1:
         return _gunzip(data, size_bytes_max)
     if compression == 2:
@@ -125,7 +129,8 @@ def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
 
     blocks = [data]
     if data.startswith(_XERIAL_MAGIC):  # the Java client's framing
-        blocks, position = [], _XERIAL_HEADER_SIZE
+        blocks = []
+        position = _XERIAL_HEADER_SIZE
         while position < len(data):
             if len(data) - position < _BLOCK_SIZE.size:
                 raise CorruptRecordError("the snappy blocks of the records end early")

@@ -19,7 +19,7 @@ class RecordCursor:
     """After `advance`, the attributes describe one record. Every length in the bytes is checked."""
 
     def __init__(self, header: RecordBatchHeader, data: bytes, start: int, end: int) -> None:
-        """`data` has the uncompressed records from `start` to `end`."""
+        """Creates a cursor at the first record. `data` has the uncompressed records from `start` to `end`."""
         self._data: Final = data
         self.offset: i64 = 0
         self.timestamp: i64 = 0
@@ -52,7 +52,8 @@ class RecordCursor:
         self.offset = header.base_offset + self._varint()
         self.key = self._bytes()
         self.value = self._bytes()
-        self.headers, self.headers_size = None, -1
+        self.headers = None
+        self.headers_size = -1
         if count := self._varint():
             self._read_headers(count)
         if self._position != end:
@@ -63,7 +64,8 @@ class RecordCursor:
     def _read_headers(self, count: i64) -> None:
         if count < 0:
             raise CorruptRecordError(f"a record has {count} headers")
-        self.headers, self.headers_size = [], 0
+        self.headers = []
+        self.headers_size = 0
         for _ in range(count):
             name = self._bytes()
             if name is None:

@@ -30,14 +30,16 @@ def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
 
     :raises CorruptRecordError: there are fewer or more, or one of them does not fit its length.
     """
-    position, size = 0, len(data)
+    position = 0
+    size = len(data)
     try:
         for _ in range(count):
             start = position
             # Inlined, because most numbers have one byte, and a function call for each would take most of the time.
             length = data[position]
             if length < 0x80:
-                length, position = (length >> 1) ^ -(length & 1), position + 1
+                length = (length >> 1) ^ -(length & 1)
+                position += 1
             else:
                 length, position = read_varint(data, position)
             end = position + length
@@ -50,12 +52,14 @@ def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
             position += 1
             delta = data[position]
             if delta < 0x80:
-                delta, position = (delta >> 1) ^ -(delta & 1), position + 1
+                delta = (delta >> 1) ^ -(delta & 1)
+                position += 1
             else:
                 delta, position = read_varint(data, position)
             length = data[position]
             if length < 0x80:
-                length, position = (length >> 1) ^ -(length & 1), position + 1
+                length = (length >> 1) ^ -(length & 1)
+                position += 1
             else:
                 length, position = read_varint(data, position)
             key = None
@@ -64,7 +68,8 @@ def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
                 position += length
             length = data[position]
             if length < 0x80:
-                length, position = (length >> 1) ^ -(length & 1), position + 1
+                length = (length >> 1) ^ -(length & 1)
+                position += 1
             else:
                 length, position = read_varint(data, position)
             # A count of headers follows the value.
@@ -88,7 +93,8 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     position += 1
     if byte < 0x80:
         return (byte >> 1) ^ -(byte & 1), position
-    value, shift = byte & 0x7F, 7
+    value = byte & 0x7F
+    shift = 7
     while True:
         byte = data[position]
         position += 1
@@ -106,7 +112,7 @@ def write_varint(value: int) -> bytes:
 
 
 def with_base_timestamp_moved(data: bytes, start: int, end: int, by_ms: int) -> bytes:
-    """The record from `start` to `end`, encoded again for a batch whose base timestamp is `by_ms` later."""
+    """Returns the record from `start` to `end`, encoded again for a batch whose base timestamp is `by_ms` later."""
     _, body = read_varint(data, start)
     timestamp_delta, after = read_varint(data, body + 1)
     changed = data[body : body + 1] + write_varint(timestamp_delta - by_ms) + data[after:end]
@@ -114,7 +120,7 @@ def with_base_timestamp_moved(data: bytes, start: int, end: int, by_ms: int) -> 
 
 
 def with_offsets_in_order(data: bytes, count: int) -> bytes:
-    """The same records with the offset deltas 0, 1, 2 ...
+    """Returns the same records with the offset deltas 0, 1, 2 ...
 
     :raises CorruptRecordError: see `scan_records`.
     """
@@ -129,5 +135,5 @@ def with_offsets_in_order(data: bytes, count: int) -> bytes:
 
 
 def timestamp_delta_at(data: bytes, start: int) -> int:
-    """The timestamp delta of the record that begins at `start`."""
+    """Returns the timestamp delta of the record that begins at `start`."""
     return read_varint(data, read_varint(data, start)[1] + 1)[0]

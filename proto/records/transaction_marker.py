@@ -53,7 +53,7 @@ class TransactionMarker(NamedTuple):
 
 
 def encode_marker(marker: TransactionMarker, wall_ms: int) -> bytearray:
-    """The control batch, with base offset 0."""
+    """Returns the control batch, with base offset 0."""
     record = _RECORD.pack(32, 0, 0, 0, 8, 0, marker.commits, 12, 0, marker.coordinator_epoch, 0)
     header = _HEADER.pack(
         0,
@@ -76,8 +76,8 @@ def encode_marker(marker: TransactionMarker, wall_ms: int) -> bytearray:
 
 
 def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker | None:
-    """The marker in a control batch; None if the batch holds none, because compaction emptied it or it is of another
-    kind, such as those of Kafka's Raft log.
+    """Returns the marker in a control batch; None if the batch holds none, because compaction emptied it or it is of
+    another kind, such as those of Kafka's Raft log.
     """
     if not header.is_control or not header.is_transactional or not header.record_count:
         return None
@@ -96,7 +96,7 @@ def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker |
 
 
 def _find_fields(batch: Buffer) -> tuple[int, int]:
-    """Where the type and the coordinator epoch are, if the timestamp of the record takes more than a byte."""
+    """Returns where the type and the coordinator epoch are, if the timestamp of the record takes more than a byte."""
     _, position = read_varint(batch, HEADER_SIZE)
     _, position = read_varint(batch, position + 1)  # the timestamp follows a byte of attributes
     _, position = read_varint(batch, position)

@@ -91,7 +91,7 @@ def without_records(header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
 
 
 def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
-    """Like `filter_batch`, for the marker of a transaction of which no batch is left."""
+    """Filters the marker of a transaction of which no batch is left, like `filter_batch`."""
     count = header.record_count
     kept = Cleaned(batch, count, count, 0)
     if rules.marker_epochs.get(header.producer_id) == header.producer_epoch:
@@ -121,7 +121,7 @@ def record_keys(batch: bytes, header: RecordBatchHeader) -> Iterator[tuple[int, 
 
 
 def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
-    """True if the batch has a delete horizon, and that has passed."""
+    """Returns True if the batch has a delete horizon, and that has passed."""
     if header.next_offset <= rules.expired_below:
         return True
     has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
@@ -135,10 +135,13 @@ def _choose(
     one is removed because its time is over.
     """
     tombstones_go = _is_due(header, rules) and header.next_offset <= rules.removable_below
-    latest, end_offset = rules.offsets.latest, rules.offsets.end_offset
+    latest = rules.offsets.latest
+    end_offset = rules.offsets.end_offset
     base_offset = header.base_offset
     kept = bytearray()
-    invalid, has_tombstones, is_expired = 0, False, False
+    invalid = 0
+    has_tombstones = False
+    is_expired = False
     for delta, key, is_tombstone in keys_of(batch, header, records):
         offset = base_offset + delta
         if offset >= end_offset:
@@ -162,10 +165,12 @@ def _rewritten(header: RecordBatchHeader, records: bytes, kept: bytearray, new_h
     parts: list[bytes] = []
     base_timestamp = header.base_timestamp
     moved_ms = 0 if new_horizon is None else new_horizon - base_timestamp
-    newest, oldest = -1, base_timestamp
+    newest = -1
+    oldest = base_timestamp
     for start, end in _places(records, kept):
         timestamp = base_timestamp + timestamp_delta_at(records, start)
-        newest, oldest = max(newest, timestamp), min(oldest, timestamp)
+        newest = max(newest, timestamp)
+        oldest = min(oldest, timestamp)
         if moved_ms:
             parts.append(with_base_timestamp_moved(records, start, end, moved_ms))
         else:

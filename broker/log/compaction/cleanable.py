@@ -43,7 +43,7 @@ class Cleanable(NamedTuple):
         return self.dirty_bytes / max(self.clean_bytes + self.dirty_bytes, 1)
 
     def is_due(self, config: LogConfig) -> bool:
-        """True if the log should be compacted now."""
+        """Returns True if the log should be compacted now."""
         return self.dirty_bytes > 0 and (self.overdue or self.dirty_ratio > config.min_cleanable_dirty_ratio)
 
 
@@ -52,7 +52,8 @@ def find_cleanable(
 ) -> Cleanable | None:
     """Returns the part of these segments that can be compacted, if any; always below `limit_offset`."""
     clean_bytes = dirty_bytes = 0
-    end_offset, oldest_ms = first_dirty_offset, now_ms
+    end_offset = first_dirty_offset
+    oldest_ms = now_ms
     for segment in segments:
         if segment.end_offset > limit_offset:
             break
@@ -91,7 +92,9 @@ def group_segments(segments: Sequence[tuple[SegmentFacts, T]], config: LogConfig
             groups[-1].append(segment)
         else:
             groups.append([segment])
-            size, index_bytes, first_offset = 0, 0, facts.base_offset
+            size = 0
+            index_bytes = 0
+            first_offset = facts.base_offset
         size += facts.size_bytes
         index_bytes += facts.index_bytes
     return groups

@@ -94,7 +94,10 @@ class Pace:
     _bytes: int = 0
 
     def worked(self, size_bytes: int, is_over: Callable[[], bool]) -> None:
-        """Call this after reading or writing `size_bytes`. A long pause ends early if `is_over` returns True."""
+        """Counts bytes that were read or written, and pauses if it is time to.
+
+        A long pause ends early if `is_over` returns True.
+        """
         self._bytes += size_bytes
         spent_s = time.monotonic() - self._began_s
         owed_s = self._bytes / self.bytes_per_second_max - spent_s
@@ -124,7 +127,10 @@ class Cleaning:
         removable_below: int = NO_LIMIT,
         expired_below: int = 0,
     ) -> None:
-        """`aborted` are the aborted transactions of the whole log. For the rest, see `CleaningRules`."""
+        """Prepares the compaction of one log.
+
+        `aborted` are the aborted transactions of the whole log. For the rest, see `CleaningRules`.
+        """
         self._is_time_confirmed = is_time_confirmed
         self._removable_below = removable_below
         self._expired_below = expired_below
@@ -175,7 +181,9 @@ class Cleaning:
                 self._pace.worked(len(batch), self._is_over)
 
     def _aborted_from(self, first: SourceFile) -> AbortedRecords:
-        return AbortedRecords(self._markers([each for each in self._aborted if each.base_offset >= first.base_offset]))
+        return AbortedRecords(
+            self._markers([source for source in self._aborted if source.base_offset >= first.base_offset])
+        )
 
     def _markers(self, sources: Sequence[IndexSource]) -> Iterator[AbortMarker]:
         for source in sources:

@@ -92,8 +92,12 @@ class LogCleaner:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="log-cleaner")
 
     def reconfigure(self, config: LogCleanerConfig) -> None:
-        """A pause begins again if its length has changed. The other settings count from the next compaction."""
-        backoff_ms, self._config = self._config.backoff_ms, config
+        """Applies new settings.
+
+        A pause begins again if its length has changed. The other settings count from the next compaction.
+        """
+        backoff_ms = self._config.backoff_ms
+        self._config = config
         if self._task is not None and self._is_resting and config.backoff_ms != backoff_ms:
             self._task.cancel()
             self.start()
@@ -108,7 +112,7 @@ class LogCleaner:
             await asyncio.gather(task, return_exceptions=True)
 
     def forget(self, log: PartitionLog) -> None:
-        """Call this when a log was removed."""
+        """Aborts the compaction of a log that was removed."""
         if self._running is not None and self._running[0] is log:
             self._running[1].abort = True
 
@@ -167,7 +171,7 @@ class LogCleaner:
             return candidate is not None and await self._clean_or_say_why_not(candidate)
 
     async def clean_now(self, key: TopicIdPartition, end_offset: int, expired_below: int) -> None:
-        """For test clusters: compacts a log from its start, whether or not that is due. See `CleaningRules`.
+        """Compacts a log from its start, whether or not that is due. Only test clusters do this. See `CleaningRules`.
 
         `end_offset` is the end of a batch in a segment that is rolled, flushed and committed, and no open transaction
         begins before it.
@@ -179,7 +183,10 @@ class LogCleaner:
                 await self._clean_or_say_why_not(_Candidate(key, log, cleanable, expired_below))
 
     def may_clean(self, log: PartitionLog) -> bool:
-        """False for a damaged log, too: a missing record would pass for one that was replaced (rule 39)."""
+        """Returns True if the log may be compacted.
+
+        A damaged log may not, because a missing record would pass for one that was replaced (rule 39).
+        """
         is_fit = log.failure is None and log.compaction.uncleanable is None and not log.damage
         return log.config.compacted and is_fit and not log.is_moving
 
@@ -248,10 +255,12 @@ class LogCleaner:
 
         if log.closed:
             return False
-        began_ms, truncations = self._clock.monotonic_ms(), log.truncations
+        began_ms = self._clock.monotonic_ms()
+        truncations = log.truncations
         high_watermark = self._logs.high_watermark(TopicIdPartition(log.topic_id, log.topic_partition.partition))
-        parts = [each for each in _facts(log) if each[0].base_offset < cleanable.end_offset]
-        gaps, epochs = log.state.has_gaps, EpochCache(log.epoch_cache.entries)
+        parts = [part for part in _facts(log) if part[0].base_offset < cleanable.end_offset]
+        gaps = log.state.has_gaps
+        epochs = EpochCache(log.epoch_cache.entries)
         sources = [
             SourceFile(
                 segment.path, segment.size, segment.base_offset, facts.end_offset, gaps, epochs, log.log_start_offset
@@ -289,7 +298,7 @@ class LogCleaner:
             if not log.config.compacted or log.closed or log.truncations != truncations or log.damage:
                 return False
             of_segment = {segment: source for (_, segment), source in zip(parts, sources, strict=True)}
-            wanted = [each for each in parts if each[0].base_offset < offsets.end_offset]
+            wanted = [part for part in parts if part[0].base_offset < offsets.end_offset]
             totals: list[CleanedBytes] = []
             # Once per compaction, because it takes time. Later batches are not part of this compaction anyway.
             needs = ProducerNeeds(log.producer_states.last_offsets(), log.producer_states.marker_epochs())
@@ -325,7 +334,7 @@ class LogCleaner:
         log.compaction.cleaned_to = Offset(offsets.end_offset)
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
         if log.compaction.on_cleaned is not None and not log.closed:
-            log.compaction.on_cleaned(max((each.withheld_below for each in totals), default=0))
+            log.compaction.on_cleaned(max((total.withheld_below for total in totals), default=0))
         return offsets.end_offset > cleanable.first_dirty_offset
 
     async def _replace(
@@ -396,8 +405,10 @@ def _first_dirty_offset(log: PartitionLog) -> int:
 
 def _facts(log: PartitionLog) -> list[tuple[SegmentFacts, Segment]]:
     """Describes the segments below the active one. Facts that need the disk are read only if the config uses them."""
-    config, segments = log.config, list(log.segments)
-    wants_first, wants_modified = config.max_compaction_lag_ms is not None, bool(config.min_compaction_lag_ms)
+    config = log.config
+    segments = list(log.segments)
+    wants_first = config.max_compaction_lag_ms is not None
+    wants_modified = bool(config.min_compaction_lag_ms)
     return [
         (
             SegmentFacts(
@@ -428,12 +439,12 @@ def _log_cleaned(
         offsets.end_offset,
         len(offsets),
         len(totals),
-        sum(each.bytes_read for each in totals),
-        sum(each.bytes_written for each in totals),
-        sum(each.records_read for each in totals),
-        sum(each.records_kept for each in totals),
+        sum(total.bytes_read for total in totals),
+        sum(total.bytes_written for total in totals),
+        sum(total.records_read for total in totals),
+        sum(total.records_kept for total in totals),
         took_ms,
     )
-    invalid = sum(each.records_invalid for each in totals)
+    invalid = sum(total.records_invalid for total in totals)
     if invalid:
         logger.warning("log_cleaned_of_records_without_key partition=%s records=%d", log.topic_partition, invalid)

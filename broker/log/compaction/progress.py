@@ -40,7 +40,7 @@ class CompactionProgress:
         self._state.allow_gaps(offset, epoch or 0)
 
     def is_complete_below(self, offset: Offset) -> bool:
-        """False if records below `offset` may be missing because records at or after it replaced them.
+        """Returns False if records below `offset` may be missing because records at or after it replaced them.
 
         False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
         chunk in which it finds a gap, and the last records of that need not be committed.

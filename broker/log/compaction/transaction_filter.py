@@ -26,7 +26,10 @@ class AbortedRecords:
     """
 
     def __init__(self, markers: Iterator[AbortMarker]) -> None:
-        """`markers` are in the order of the log, from the first one after the first batch on."""
+        """Prepares to look up aborted transactions.
+
+        `markers` are in the order of the log, from the first one after the first batch on.
+        """
         self._markers = markers
         self._known_below = 0  # every transaction is known that begins below this offset
         self._ahead: dict[int, _Aborts] = {}  # by producer id
@@ -45,11 +48,11 @@ class AbortedRecords:
         aborts = self._ahead.get(producer_id)
         if aborts is None:
             return None
-        found = aborts.next_after(offset)
-        if found is None:
+        next_abort = aborts.next_after(offset)
+        if next_abort is None:
             del self._ahead[producer_id]
             return None
-        first_offset, marker_offset = found
+        first_offset, marker_offset = next_abort
         return marker_offset if first_offset <= offset else None
 
 
@@ -64,7 +67,8 @@ class _Aborts:
 
     def next_after(self, offset: int) -> tuple[int, int] | None:
         """Returns the first one that ends after `offset`."""
-        offsets, position = self.offsets, self.position
+        offsets = self.offsets
+        position = self.position
         while position < len(offsets):
             if offsets[position + 1] > offset:
                 self.position = position

@@ -29,7 +29,7 @@ class AllLogs(Mapping[TopicIdPartition, PartitionLog]):
         return sum(len(manager.logs) for manager in self._managers)
 
     def manager_of(self, key: TopicIdPartition) -> LogManager:
-        """The directory that has this log.
+        """Returns the directory that has this log.
 
         :raises KeyError: there is no such log.
         """
@@ -39,14 +39,14 @@ class AllLogs(Mapping[TopicIdPartition, PartitionLog]):
         raise KeyError(key)
 
     def key_of(self, topic_partition: TopicPartition) -> TopicIdPartition | None:
-        """The key of the log with this name, if there is one."""
+        """Returns the key of the log with this name, if there is one."""
         for manager in self._managers:
             if (key := manager.logs.key_of(topic_partition)) is not None:
                 return key
         return None
 
     def high_watermark(self, key: TopicIdPartition) -> Offset:
-        """See `LogTable.high_watermark`."""
+        """Returns the high watermark of a log; see `LogTable.high_watermark`."""
         return self.manager_of(key).logs.high_watermark(key)
 
 
@@ -64,9 +64,9 @@ class AllSetAside:
             manager.set_aside_folders.on_dropped = on_dropped
 
     async def entries(self) -> list[SetAside]:
-        """The oldest first."""
-        found = [entry for folders in self._working() for entry in await folders.entries()]
-        return sorted(found, key=lambda entry: (entry.time_ms, entry.name))
+        """Returns the set-aside folders of all working directories, the oldest first."""
+        entries = [entry for folders in self._working() for entry in await folders.entries()]
+        return sorted(entries, key=lambda entry: (entry.time_ms, entry.name))
 
     def may_keep(self, log: PartitionLog) -> bool:
         return self._beside(log).may_keep(log)

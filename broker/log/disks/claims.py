@@ -30,7 +30,10 @@ class FolderClaims:
     """
 
     def __init__(self, file_system: FileSystem, folders: Sequence[str], node_id: BrokerId) -> None:
-        """:raises LogDirectoryError: one is in use or has other data, they do not belong together, or all failed"""
+        """Claims the broker's log directories.
+
+        :raises LogDirectoryError: one is in use or has other data, they do not belong together, or all failed
+        """
         self.folders: Final = tuple(folders)
         self.claims: Final[dict[str, FolderClaim]] = {}
         self.failures: Final[dict[str, str]] = {}
@@ -66,7 +69,8 @@ class FolderClaims:
             )
         seen: dict[UUID, FolderClaim] = {}
         for claim in marked:
-            own, first = claim.properties, marked[0].properties
+            own = claim.properties
+            first = marked[0].properties
             if (other := seen.setdefault(own.directory_id, claim)) is not claim:
                 raise LogDirectoryError(
                     f"one of {other.folder} and {claim.folder} is a copy of the other; take it out of log.dirs"
@@ -80,7 +84,12 @@ class FolderClaims:
 
     def _find_missing(self, marked: Sequence[FolderClaim]) -> dict[UUID, str]:
         present = {claim.properties.directory_id for claim in marked}
-        missing = {each: path for claim in marked for each, path in claim.properties.siblings if each not in present}
+        missing = {
+            directory_id: path
+            for claim in marked
+            for directory_id, path in claim.properties.siblings
+            if directory_id not in present
+        }
         for folder in self.folders if marked else ():
             is_known = folder in self.claims and not self.claims[folder].is_new
             if not is_known and folder not in missing.values():
@@ -102,12 +111,15 @@ class FolderClaims:
                 self.missing[claim.properties.directory_id] = folder
 
     def check_purpose(self, *, is_for_tests: bool) -> None:
-        """See `FolderClaim.check_purpose`."""
+        """Checks the purpose of each directory; see `FolderClaim.check_purpose`."""
         for claim in self.claims.values():
             claim.check_purpose(is_for_tests=is_for_tests)
 
     def check_cluster(self, cluster_id: str) -> None:
-        """:raises LogDirectoryError: a directory has data of another cluster"""
+        """Checks that all directories belong to this cluster.
+
+        :raises LogDirectoryError: a directory has data of another cluster
+        """
         for claim in self.claims.values():
             claim.check_cluster(cluster_id)
 
@@ -129,7 +141,8 @@ class FolderClaims:
         :raises LogDirectoryError: one has data of another cluster
         :raises OSError: the disk of the only directory failed
         """
-        self.cluster_id, self.is_marked = cluster_id, True
+        self.cluster_id = cluster_id
+        self.is_marked = True
         known = {**self.missing, **{claim.properties.directory_id: path for path, claim in self.claims.items()}}
         for folder, claim in self.claims.items():
             if claim.has_failed:

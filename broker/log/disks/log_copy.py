@@ -48,11 +48,13 @@ class LogCopy:
 
     def plan(self) -> list[Part]:
         """Returns what the next round must copy. Call it on the event loop."""
-        file_system, parts = self._file_system, []
+        file_system = self._file_system
+        parts = []
         segments = {segment.path: segment for segment in self._log.segments}
         names = {name for name in file_system.list_folder(self._source) if not name.endswith(LEFTOVER_SUFFIXES)}
         for name in sorted(names):
-            path, copied = f"{self._source}/{name}", self._copied.get(name)
+            path = f"{self._source}/{name}"
+            copied = self._copied.get(name)
             status = file_system.status(path)
             if status is None or file_system.is_folder(path):
                 continue
@@ -66,7 +68,9 @@ class LogCopy:
             elif copied.end < end:
                 parts.append(Part(name, copied.end, end, status.modified_ms, version))
         self._gone = sorted(set(file_system.list_folder(self.directory)) - names)
-        self.size_bytes = sum(each.end for name, each in self._copied.items() if f"{self._source}/{name}" in segments)
+        self.size_bytes = sum(
+            copied.end for name, copied in self._copied.items() if f"{self._source}/{name}" in segments
+        )
         return parts
 
     def steps(self, parts: list[Part]) -> Iterator[int]:

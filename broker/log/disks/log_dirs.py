@@ -63,10 +63,15 @@ class LogDirs:
         claims: FolderClaims | None = None,
         outdated: Iterable[TopicIdPartition] = (),
     ) -> None:
-        """Without `claims`, the managers have marked their folders themselves, and none is missing."""
+        """Combines the managers of a broker's directories.
+
+        Without `claims`, the managers have marked their folders themselves, and none is missing.
+        """
         self.managers: Final = tuple(managers)
         self._claims = claims
-        self._paths = [os.path.abspath(each) for each in (claims.folders if claims else (m.folder for m in managers))]
+        self._paths = [
+            os.path.abspath(folder) for folder in (claims.folders if claims else (m.folder for m in managers))
+        ]
         self.has_several: Final = len(self._paths) > 1
         self.logs: Final = AllLogs(self.managers)
         self.set_aside_folders: Final = AllSetAside(self.managers)
@@ -86,12 +91,14 @@ class LogDirs:
         # A new directory has no markers, and needs none. One that has logs all the same has lost its identity.
         used = [manager for manager in managers if len(manager.logs) or not manager.is_new] or managers
         is_known = not self.has_several or not any(manager.is_new for manager in used)
-        self.previous_broker_epoch: Final = _common([each.previous_broker_epoch for each in used]) if is_known else None
+        self.previous_broker_epoch: Final = (
+            _common([manager.previous_broker_epoch for manager in used]) if is_known else None
+        )
         """See `LogManager`. A stop is clean only if all directories agree, because one that was away has an older
         marker (rule 19).
         """
         # A process may be killed when it has closed some of them.
-        marked = _common([each.marked_broker_epoch for each in used]) if is_known else None
+        marked = _common([manager.marked_broker_epoch for manager in used]) if is_known else None
         self.killed_broker_epoch: Final = marked if self.previous_broker_epoch is None else None
 
     # -- identity
@@ -133,7 +140,9 @@ class LogDirs:
     @property
     def failures(self) -> dict[str, str]:
         """Why directories have failed, by their paths."""
-        return self._failed_at_start | {each.folder: each.failure for each in self.managers if each.failure is not None}
+        return self._failed_at_start | {
+            manager.folder: manager.failure for manager in self.managers if manager.failure is not None
+        }
 
     @property
     def gauges(self) -> list[DiskGauge]:
@@ -146,11 +155,16 @@ class LogDirs:
         return sorted({*self._claims.missing.values(), *self._claims.failures}) if self._claims is not None else []
 
     def may_have_failed(self, key: TopicIdPartition) -> bool:
-        """True if the log of this replica, which was not loaded, may be in a directory that had failed at the start."""
+        """Returns True if the log of this replica, which was not loaded, may be in a directory that had failed at the
+        start.
+        """
         return bool(self._failed_at_start) and (self.former_replicas is None or key in self.former_replicas)
 
     def forget_missing(self) -> None:
-        """Call this when no replica waits for a missing directory. Failed ones are still remembered."""
+        """Forgets the missing directories.
+
+        Call this when no replica waits for one. Failed ones are still remembered.
+        """
         claims = self._claims
         if claims is not None and claims.missing and not self._failed_at_start and claims.cluster_id is not None:
             logger.info("missing_log_directories_forgotten folders=%s", ",".join(self.missing))
@@ -161,12 +175,12 @@ class LogDirs:
                 logger.warning("log_directory_not_marked error=%s", error)
 
     def measure(self) -> None:
-        """Call this about every half second."""
+        """Measures the free space of each working disk. Call this about every half second."""
         for manager in self.working:
             manager.disk.measure()
 
     def disk_report(self, broker_id: int) -> BrokerDisk | None:
-        """What the controllers are told: the state of the fullest disk."""
+        """Returns what the controllers are told: the state of the fullest disk."""
         gauges = sorted(self.gauges, key=lambda gauge: (-gauge.state, not gauge.is_crowded, gauge.free_bytes))
         report = gauges[0].report(broker_id) if gauges else None
         if report is not None:
@@ -184,7 +198,8 @@ class LogDirs:
 
         :raises KafkaStorageError: no disk takes it, or no topic can have this name.
         """
-        key, name = TopicIdPartition(topic_id, partition), TopicPartition(topic, partition)
+        key = TopicIdPartition(topic_id, partition)
+        name = TopicPartition(topic, partition)
         if key in self.logs and self.logs[key].topic_partition == name:
             return self.logs.manager_of(key).create(topic, topic_id, partition, config)
         if not is_partition_folder(str(name)):
@@ -193,7 +208,9 @@ class LogDirs:
             manager.make_way(key, name)
         preferred = self._preferred.pop(name, None)
         failure = KafkaStorageError(f"{name}: all log directories have failed")
-        for manager in sorted(self.working, key=lambda each: _burden(each, is_preferred=each is preferred)):
+        for manager in sorted(
+            self.working, key=lambda candidate: _burden(candidate, is_preferred=candidate is preferred)
+        ):
             for other in self.managers:  # what the start has found missing there concerns the new log
                 if other is not manager and name in other.short_logs:
                     manager.short_logs[name] = other.short_logs.pop(name)
@@ -208,7 +225,10 @@ class LogDirs:
         raise failure
 
     def take_short_log(self, log: PartitionLog) -> ShortLog | None:
-        """What the start has found wrong with this log, or with the one whose place it takes. Returns that once."""
+        """Returns what the start has found wrong with this log, or with the one whose place it takes.
+
+        Returns that once.
+        """
         key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
         return self.logs.manager_of(key).short_logs.pop(log.topic_partition, None)
 
@@ -230,7 +250,9 @@ class LogDirs:
         """Begins to move a log to the directory at `path`; its own one cancels a move. If there is no such log, the
         answer is REPLICA_NOT_AVAILABLE, and one that is created before the broker stops is created there (KIP-113).
         """
-        directory = next((each for each in self.directories if each.path == os.path.normpath(path)), None)
+        directory = next(
+            (directory for directory in self.directories if directory.path == os.path.normpath(path)), None
+        )
         if directory is None:
             return ErrorCode.LOG_DIR_NOT_FOUND
         if directory.manager is None:
@@ -265,14 +287,15 @@ class LogDirs:
         for manager in self.working:
             manager.start(high_watermark_of, on_log_failure=log_failed, on_fatal=on_fatal)
         if self.has_several:
-            self._tasks = [asyncio.create_task(self._watch(each), name="disk-probe") for each in self.working]
+            self._tasks = [asyncio.create_task(self._watch(manager), name="disk-probe") for manager in self.working]
             self._tasks.append(asyncio.create_task(self.mover.run(), name="log-mover"))
             for task in self._tasks:
                 task.add_done_callback(ended)
 
     async def _watch(self, manager: LogManager) -> None:
         while manager.failure is None:
-            reason, claims = await self._probes[manager].next_failure(_PROBE_SECONDS), self._claims
+            reason = await self._probes[manager].next_failure(_PROBE_SECONDS)
+            claims = self._claims
             if reason is not None:
                 self._fail(manager, reason)
             elif claims is not None and claims.cluster_id is not None and not claims.is_marked:
@@ -310,10 +333,10 @@ class LogDirs:
     async def shutdown(self, *, clean: bool = True, broker_epoch: BrokerEpoch | None = None) -> bool:
         """Returns True if every directory that was loaded has got the marker of a clean stop."""
         await end_tasks(*self._tasks)
-        return all([await each.shutdown(clean=clean, broker_epoch=broker_epoch) for each in self.managers])
+        return all([await manager.shutdown(clean=clean, broker_epoch=broker_epoch) for manager in self.managers])
 
     async def shutdown_unused(self) -> None:
-        """For a broker that has not registered: each directory is left with the markers that it had."""
+        """Shuts down for a broker that has not registered: each directory keeps the markers that it had."""
         await end_tasks(*self._tasks)
         for manager in self.managers:
             await manager.shutdown(clean=manager.was_clean)

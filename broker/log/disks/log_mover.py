@@ -73,13 +73,14 @@ class LogMover:
         self.is_being_repaired: Callable[[TopicIdPartition], bool] = lambda _: False
         for target in managers:
             for key, path in target.future_folders.items():
-                source = next((each for each in managers if key in each.logs and each is not target), None)
+                source = next((manager for manager in managers if key in manager.logs and manager is not target), None)
                 if source is None or self.move(key, source, target) is not ErrorCode.NONE:
                     target.discard_folder(path)
 
     def move(self, key: TopicIdPartition, source: LogManager, target: LogManager) -> ErrorCode:
         """Starts to move a log, and cancels any earlier move of it. If `target` is `source`, it stays."""
-        move, gauge = _Move(key, source.logs[key], source, target), target.disk.gauge
+        move = _Move(key, source.logs[key], source, target)
+        gauge = target.disk.gauge
         earlier = self._moves.get(key)
         if earlier is not None and earlier.target is target and earlier.log is move.log:
             return ErrorCode.NONE
@@ -101,10 +102,11 @@ class LogMover:
         return ErrorCode.NONE
 
     def future_logs(self, target: LogManager) -> Iterator[FutureLog]:
-        """The logs that are being moved to this directory, or wait for that."""
+        """Returns the logs that are being moved to this directory, or wait for that."""
         for move in self._moves.values():
             if move.target is target and not move.log.closed:
-                log, copied = move.log, 0 if move.copy is None else move.copy.size_bytes
+                log = move.log
+                copied = 0 if move.copy is None else move.copy.size_bytes
                 left = (log.log_end_offset - log.log_start_offset) * (1 - copied / max(log.size_bytes, 1))
                 yield FutureLog(log, copied, max(round(left), 1))
 
@@ -147,10 +149,11 @@ class LogMover:
         except (OSError, KafkaStorageError) as error:
             await self._failed(move, error)
         finally:
-            log.is_moving, move.copy = False, None
+            log.is_moving = False
+            move.copy = None
 
     async def _failed(self, move: _Move, error: Exception) -> None:
-        """A bad sector in the log is repaired, and then the move goes on."""
+        """Handles an error during a move. A bad sector in the log is repaired, and then the move goes on."""
         if isinstance(error, OSError) and error.errno == errno.EIO and self._may_go_on(move):
             try:
                 await scrub_log(move.log)
@@ -163,7 +166,8 @@ class LogMover:
 
     async def _copy(self, move: _Move, copy: LogCopy) -> None:
         """Returns when the log has moved, or this attempt is void."""
-        rest_bytes_max, missed = CHUNK_BYTES, None
+        rest_bytes_max = CHUNK_BYTES
+        missed = None
         while self._may_go_on(move):
             try:
                 await self._copy_round(move, copy, copy.plan())

@@ -67,7 +67,8 @@ def open_log_dirs(
     managers: dict[str, LogManager] = {}
     try:
         claims.take()
-        views, shared = _views(claims, file_system), SharedParts.of(config)
+        views = _views(claims, file_system)
+        shared = SharedParts.of(config)
         for folder, claim in tuple(claims.claims.items()):
             try:
                 managers[folder] = LogManager.open(
@@ -87,10 +88,12 @@ def open_log_dirs(
         claims.release()
         raise
     if len(claims.folders) > 1:
-        claims.missing.update({uuid4(): path for path, each in managers.items() if each.was_wiped and not each.is_new})
+        claims.missing.update(
+            {uuid4(): path for path, manager in managers.items() if manager.was_wiped and not manager.is_new}
+        )
     replaced = ReplacedLogs(managers.values())
-    for one, other in combinations(managers, 2):
-        _settle(replaced, *((managers[each], views[each], positions.get(each, 0)) for each in (one, other)))
+    for first, other in combinations(managers, 2):
+        _settle(replaced, *((managers[path], views[path], positions.get(path, 0)) for path in (first, other)))
     outdated = replaced.share(is_any_missing=bool(claims.missing or claims.failures))
     return LogDirs(list(managers.values()), claims, outdated)
 
@@ -107,12 +110,12 @@ def _views(claims: FolderClaims, file_system: FileSystem) -> dict[str, FolderVie
 
 def _settle(replaced: ReplacedLogs, *sides: tuple[LogManager, FolderView, int]) -> None:
     """Afterwards no name and no topic id with a partition is in both directories."""
-    one, other = (manager.logs for manager, _, _ in sides)
-    for key in tuple(one):
-        while key in one and (same := key if key in other else other.key_of(one[key].topic_partition)) is not None:
+    logs, other = (manager.logs for manager, _, _ in sides)
+    for key in tuple(logs):
+        while key in logs and (same := key if key in other else other.key_of(logs[key].topic_partition)) is not None:
             first, second = (
-                _Rival(manager, each, manager.logs[each].topic_partition in view.known.recovery_points, position)
-                for (manager, view, position), each in zip(sides, (key, same), strict=True)
+                _Rival(manager, log_key, manager.logs[log_key].topic_partition in view.known.recovery_points, position)
+                for (manager, view, position), log_key in zip(sides, (key, same), strict=True)
             )
             if _rank(first, second, replaced) >= _rank(second, first, replaced):
                 _give_way(second, first)
@@ -136,12 +139,13 @@ def _contains(log: PartitionLog, other: PartitionLog) -> bool:
     epoch = other.epoch_cache.epoch_for_offset(other.log_end_offset - 1)
     if epoch is None:
         return not other.log_end_offset
-    found, end_offset = log.end_offset_for_epoch(epoch)
-    return found == epoch and end_offset >= other.log_end_offset
+    floor_epoch, end_offset = log.end_offset_for_epoch(epoch)
+    return floor_epoch == epoch and end_offset >= other.log_end_offset
 
 
 def _give_way(loser: _Rival, winner: _Rival) -> None:
-    manager, log = loser.manager, loser.log
+    manager = loser.manager
+    log = loser.log
     logger.error("log_in_two_directories kept=%s other=%s", winner.log.directory, log.directory)
     was_short = manager.short_logs.pop(log.topic_partition, None) is not None
     try:

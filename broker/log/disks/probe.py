@@ -29,7 +29,7 @@ class DiskProbe:
         self._is_due = asyncio.Event()
 
     def hurry(self) -> None:
-        """Call this when the disk has failed some call."""
+        """Asks for the next probe at once. Call this when the disk has failed some call."""
         self._is_due.set()
 
     async def next_failure(self, pause_s: float) -> str | None:
@@ -49,7 +49,8 @@ class DiskProbe:
         return failure
 
     def _probe(self) -> None:
-        manager, file_system = self._manager, self._manager.file_system
+        manager = self._manager
+        file_system = self._manager.file_system
         if not manager.claim.is_in_place():
             raise OSError(errno.ENODEV, "it is no longer mounted, or was deleted")
         descriptor = file_system.open(f"{manager.folder}/{PROBE_FILE}", create=True)

@@ -35,11 +35,11 @@ class ReplacedLogs:
 
     def __init__(self, managers: Iterable[LogManager]) -> None:
         self._found = {manager: _read(manager) for manager in managers}
-        notes = (note for each in self._found.values() for note in each.items())
+        notes = (note for notes in self._found.values() for note in notes.items())
         self._newest = dict(sorted(notes, key=lambda note: note[1]))
 
     def is_outdated(self, manager: LogManager, key: TopicIdPartition) -> bool:
-        """True if this directory has a log of the replica, and the broker has given that up."""
+        """Returns True if this directory has a log of the replica, and the broker has given that up."""
         return key in manager.logs and self._found[manager].get(key) != self._newest.get(key)
 
     def share(self, *, is_any_missing: bool) -> set[TopicIdPartition]:
@@ -47,7 +47,7 @@ class ReplacedLogs:
         is in two of them. If none is missing, there can be no newer log, and so none is outdated any more.
         """
         outdated: set[TopicIdPartition] = set()
-        needed = [key for key in self._newest if is_any_missing or any(key in each.logs for each in self._found)]
+        needed = [key for key in self._newest if is_any_missing or any(key in manager.logs for manager in self._found)]
         for manager, notes in self._found.items():
             own = {key for key in needed if is_any_missing and self.is_outdated(manager, key)}
             outdated |= own
@@ -61,7 +61,8 @@ class ReplacedLogs:
 def note_replaced(managers: Iterable[LogManager], key: TopicIdPartition, metadata_offset: int) -> None:
     """Notes that any log of this replica in another directory is outdated. A failure is only logged."""
     for manager in managers:
-        file_system, path = manager.file_system, f"{manager.folder}/{REPLACED_FILE}"
+        file_system = manager.file_system
+        path = f"{manager.folder}/{REPLACED_FILE}"
         try:
             status = file_system.status(path)
             size = 0 if status is None else status.size

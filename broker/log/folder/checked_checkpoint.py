@@ -52,9 +52,12 @@ def encode_checked_checkpoint(logs: Iterable[tuple[TopicPartition, int, int, int
 
 
 def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicPartition, CheckedLog]:
-    """:raises FileNotFoundError, CorruptFileError, OSError: as `read_checked`."""
+    """Reads what the checkpoint says about each log.
+
+    :raises FileNotFoundError, CorruptFileError, OSError: as `read_checked`.
+    """
     path = f"{folder}/{CHECKED_CHECKPOINT}"
-    found = {}
+    logs = {}
     try:
         version, *lines = read_checked(file_system, path).decode().splitlines()
         if version != _VERSION:
@@ -67,7 +70,7 @@ def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicP
             latest_epoch = None if epoch < 0 else EpochEntry(LeaderEpoch(epoch), epoch_start)
             facts = LogFacts(topic_id, missing, latest_epoch, StateVersion(generation, cleaned_by))
             log = CheckedLog(start, recovery_point, high_watermark, cleaned_to, facts)
-            found[TopicPartition(topic, int(partition))] = log
+            logs[TopicPartition(topic, int(partition))] = log
     except ValueError as error:
         raise CorruptFileError(f"{path} has another format") from error
-    return found
+    return logs

@@ -37,7 +37,7 @@ class Checkpointer:
         self.files = OffsetCheckpoints(file_system, folder, rebuilt)
 
     def watch(self, log: PartitionLog) -> None:
-        """From now on the log has its checkpoints written when it cannot wait for the next round."""
+        """Lets the log have its checkpoints written whenever it cannot wait for the next regular write."""
         log.checkpoint_now = self._write_now
         log.lower_checkpoints = self._lower
 
@@ -66,7 +66,7 @@ class Checkpointer:
         self.files.write(self.offsets(), self.files.generation)
 
     def offsets(self) -> CheckpointedOffsets:
-        """The offsets of all logs as they are now; the high watermarks as they were noted last."""
+        """Returns the offsets of all logs as they are now; the high watermarks as they were noted last."""
         logs = self._logs.values()
         return CheckpointedOffsets(
             recovery_points={log.topic_partition: log.recovery_point for log in logs},
@@ -82,8 +82,10 @@ class Checkpointer:
         )
 
     def _write_now(self, log: PartitionLog) -> None:
-        """After compacted records were cut off, so that a restart does not take what comes next for compacted; or after
-        the log start moved, so that a restart does not show deleted records again. Blocks.
+        """Writes the checkpoints at once.
+
+        This is needed after compacted records were cut off, so that a restart does not take what comes next for
+        compacted, and after the log start moved, so that a restart does not show deleted records again. Blocks.
 
         :raises OSError: the disk failed.
         """
@@ -91,7 +93,8 @@ class Checkpointer:
         self.write()
 
     def _lower(self, log: PartitionLog) -> None:
-        """Before flushed records are cut off, or others are written below an old log start, which would hide them.
+        """Lowers the checkpoints before flushed records are cut off, or others are written below an old log start,
+        which would hide them.
 
         This lowers the recovery points of all logs to their high watermarks: when a broker fails, thousands of logs are
         cut at once, and only an unclean election cuts one below its high watermark. The next checkpoint raises them
@@ -111,5 +114,8 @@ class Checkpointer:
 
 
 def _latest_epoch(log: PartitionLog) -> EpochEntry | None:
-    """While records are missing, the epoch that they had: the next start must tell them from others too."""
+    """Returns the log's latest epoch.
+
+    While records are missing, this is the epoch that they had, because the next start must tell them from others too.
+    """
     return (log.missing_epoch if log.missing_up_to else None) or log.epoch_cache.latest_entry

@@ -72,11 +72,12 @@ class FolderClaim:
         return self._on_disk is not None and self._on_disk.cluster_id is not None
 
     def is_in_place(self) -> bool:
-        """False if the path leads to another folder now, or to none.
+        """Returns False if the path leads to another folder now, or to none.
 
         :raises OSError: the disk failed
         """
-        lock, file_system = self._lock, self._file_system
+        lock = self._lock
+        file_system = self._file_system
         if lock is not None and file_system.is_same_file(lock, f"{self.folder}/{LOCK}"):
             return True
         return file_system.status(f"{self.folder}/{META_PROPERTIES}") is not None  # only the lock file was deleted
@@ -87,11 +88,13 @@ class FolderClaim:
         self._properties = replace(
             self._properties,
             broker_directory_id=None if broker_directory_id == own else broker_directory_id,
-            siblings=tuple(sorted(each for each in directories.items() if each[0] != own)),
+            siblings=tuple(sorted(directory for directory in directories.items() if directory[0] != own)),
         )
 
     def check_purpose(self, *, is_for_tests: bool) -> None:
-        """A new folder will be marked accordingly.
+        """Checks that the folder was made for the same purpose: tests, or real use.
+
+        A new folder will be marked accordingly.
 
         :raises LogDirectoryError: the folder was made for the other one.
         """
@@ -109,7 +112,10 @@ class FolderClaim:
             )
 
     def check_cluster(self, cluster_id: str) -> None:
-        """:raises LogDirectoryError: the folder has data of another cluster"""
+        """Checks that the folder belongs to this cluster.
+
+        :raises LogDirectoryError: the folder has data of another cluster
+        """
         own = self._properties.cluster_id
         if own is not None and own != cluster_id:
             raise self._refusal(
@@ -142,7 +148,8 @@ class FolderClaim:
             self._properties = replace(self._properties, cluster_id=cluster_id)
         if self._properties != self._on_disk:
             write_meta_properties(self._file_system, self.folder, self._properties.encode().encode())
-            self._on_disk, self._to_restore = self._properties, None
+            self._on_disk = self._properties
+            self._to_restore = None
 
     def repair(self) -> None:
         """Replaces a damaged `meta.properties` or its copy. On a full disk, the next start tries again.
@@ -161,7 +168,8 @@ class FolderClaim:
         """Writes `meta.properties` again if it was deleted, or the next start may take the folder for another disk.
         Without the lock file it may be one, such as an empty mount point. Blocks. A failure is only logged.
         """
-        file_system, path = self._file_system, f"{self.folder}/{META_PROPERTIES}"
+        file_system = self._file_system
+        path = f"{self.folder}/{META_PROPERTIES}"
         if self._lock is None or self._on_disk is None:
             return
         try:
@@ -183,10 +191,10 @@ class FolderClaim:
             was_used = any(self._file_system.status(f"{self.folder}/{name}") is not None for name in _OWN_FILES)
             self._is_unchecked = was_used and read_copy(self._file_system, self.folder) is None
             try:
-                found = read_meta_properties(self._file_system, self.folder, self._node_id)
+                on_disk = read_meta_properties(self._file_system, self.folder, self._node_id)
             except LogDirectoryError as error:
                 raise self._refusal(str(error), type(error)) from error
-            if found is None:
+            if on_disk is None:
                 # After the loss of the file, the folder counts as another disk (rule 19).
                 other = None if was_used else describe_other_owner(_Files(self._file_system), self.folder)
                 if other is not None:
@@ -196,8 +204,9 @@ class FolderClaim:
                 return None
         except OSError as error:
             raise self._unusable(error) from error
-        properties, self.was_damaged = found.properties, found.is_damaged
-        self._to_restore = found.content if found.is_damaged or found.lacks_copy else None
+        properties = on_disk.properties
+        self.was_damaged = on_disk.is_damaged
+        self._to_restore = on_disk.content if on_disk.is_damaged or on_disk.lacks_copy else None
         if properties.node_id != self._node_id:
             raise self._refusal(
                 f"{self.folder} has the data of broker {properties.node_id}, not of broker {self._node_id}; set "
@@ -227,7 +236,10 @@ class FolderClaim:
         self._properties = self._on_disk or self._properties
 
     def _refusal(self, message: str, kind: type[LogDirectoryError] = LogDirectoryError) -> LogDirectoryError:
-        """Without an intact copy, damage cannot be told from a folder of another owner. Only the operator knows."""
+        """Returns the error that refuses this folder.
+
+        Without an intact copy, damage cannot be told from a folder of another owner. Only the operator knows.
+        """
         if self._is_unchecked:
             message += (
                 f". If the directory does belong to this broker and this cluster, delete {self.folder}/"

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 
 def sort_out_folders(
-    file_system: FileSystem, found: Iterable[FoundLog], known: CheckpointedOffsets, topics: Mapping[TopicId, str]
+    file_system: FileSystem, found_logs: Iterable[FoundLog], known: CheckpointedOffsets, topics: Mapping[TopicId, str]
 ) -> tuple[list[FoundLog], dict[TopicPartition, str]]:
     """Returns the logs to load, and for each folder that was set aside a clause that says why.
 
@@ -37,13 +37,14 @@ def sort_out_folders(
         return is_own, known.is_about(name, log.topic_id), name in known.facts, name in known.recovery_points
 
     claims = defaultdict[tuple[TopicId, int], list[FoundLog]](list)
-    for log in found:
+    for log in found_logs:
         claims[log.topic_id, log.files.partition()].append(log)
-    kept, lost = [], {}
+    kept = []
+    lost = {}
     for (topic_id, partition), logs in claims.items():
         for log in logs:
             name = log.topic_partition
-            rivals = [each for each in logs if each is not log and standing(each) >= standing(log)]
+            rivals = [other for other in logs if other is not log and standing(other) >= standing(log)]
             facts = FolderFacts(names_other_partition=partition != name.partition, has_rival=bool(rivals))
             if decide(facts) is Verdict.TRUST:
                 kept.append(log)

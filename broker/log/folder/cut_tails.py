@@ -27,7 +27,8 @@ def set_aside_tail(
 
     The same tail is copied only once, even if a start is killed before it can cut the log.
     """
-    name, size_bytes = place.topic_partition, sum(segment.size for segment in tail.segments) - tail.position
+    name = place.topic_partition
+    size_bytes = sum(segment.size for segment in tail.segments) - tail.position
     unique = hashlib.sha256(f"{place.topic_id} {tail[1:]} {size_bytes}".encode()).hexdigest()[:32]
     entry = SetAside(name, unique, SetAsideReason.PRECAUTION, tail.first_offset, tail.end_offset, size_bytes, now_ms)
     if file_system.is_folder(f"{folder}/{entry.name}"):

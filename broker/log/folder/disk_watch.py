@@ -34,7 +34,8 @@ class DiskWatch:
 
     def measure(self) -> None:
         """Asks the system for the free space, and reports a change."""
-        gauge, now_ms = self.gauge, self._clock.monotonic_ms()
+        gauge = self.gauge
+        now_ms = self._clock.monotonic_ms()
         try:
             space = self._file_system.space(self._folder)
             self._is_unknown = False

@@ -90,15 +90,17 @@ class LogHousekeeping:
             self.watch(log)
 
     def watch(self, log: PartitionLog) -> None:
-        """Call this when a log was created, or its configuration changed."""
+        """Follows the flush settings of a log. Call this when a log was created, or its configuration changed."""
         if self._task is not None:
             log.on_flush_wanted = self._flush_if_due
             if log.config.flush_ms is not None:
                 self._wake.set()
 
     def created(self, log: PartitionLog) -> None:
-        """Call this when a log was created. A checkpoint follows soon, so that a start notices if the log is gone or
-        has lost its topic id (rule 40). It waits longer if there are many logs, because more may be coming.
+        """Begins to watch a new log.
+
+        A checkpoint follows soon, so that a start notices if the log is gone or has lost its topic id (rule 40). It
+        waits longer if there are many logs, because more may be coming.
         """
         self.watch(log)
         if self._task is not None and self._checkpoint_timer is None:
@@ -111,8 +113,9 @@ class LogHousekeeping:
         self._wake.set()
 
     def forget(self, log: PartitionLog) -> None:
-        """Call this when a log was removed. A checkpoint follows soon, so that the next start does not miss the log
-        (rule 19).
+        """Forgets a log that was removed.
+
+        A checkpoint follows soon, so that the next start does not miss the log (rule 19).
         """
         self._flushed_ms.pop(log, None)
         if self._task is not None:
@@ -232,7 +235,8 @@ class LogHousekeeping:
         memory of unused indexes.
         """
         passed: list[tuple[TopicIdPartition, Offset]] = []  # with their new log starts
-        began_ms, count = self._clock.monotonic_ms(), 0
+        began_ms = self._clock.monotonic_ms()
+        count = 0
         for key in tuple(self._logs):
             log = self._logs.get(key)
             if log is not None and self._pass_old_segments(key, log):
@@ -270,7 +274,8 @@ class LogHousekeeping:
         return has_old
 
     def _delete_old_segments(self, key: TopicIdPartition, log_start_offset: Offset) -> int:
-        log, count = self._logs.get(key), 0
+        log = self._logs.get(key)
+        count = 0
         if log is None or log.failure is not None:
             return 0
         try:
@@ -347,8 +352,10 @@ class LogHousekeeping:
 
 
 def are_epochs_due(log: PartitionLog) -> bool:
-    """True if the epoch checkpoint should be synced soon. That of a new log can wait for the next flush: until records
-    are deleted, recovery can read the epoch from the batches.
+    """Returns True if the epoch checkpoint should be synced soon.
+
+    That of a new log can wait for the next flush: until records are deleted, recovery can read the epoch from the
+    batches.
     """
     is_new = len(log.epoch_cache.entries) <= 1 and log.log_start_offset == 0
     return log.flusher.epochs_unsynced and not log.closed and not is_new

@@ -181,7 +181,8 @@ class LogManager:
         :raises LogDirectoryError: the folder is in use, belongs to another node or cluster, or cannot be read.
         """
         file_system = file_system or RealFileSystem()
-        folder, config = str(log_dir), config or LogManagerConfig()
+        folder = str(log_dir)
+        config = config or LogManagerConfig()
         is_claimed = claim is not None
         claim = claim or FolderClaim(file_system, folder, node_id)
         try:
@@ -272,7 +273,8 @@ class LogManager:
         removed: the next start sets them aside.
         """
         logger.error("log_directory_failed folder=%s error=%s", self._folder, reason)
-        self.failure, self.claim.has_failed = reason, True
+        self.failure = reason
+        self.claim.has_failed = True
         self.run_marker.revoke()
         for log in self.logs.values():
             log.storage.is_offline = True
@@ -302,12 +304,12 @@ class LogManager:
         :raises KafkaStorageError: the disk failed, or no topic can have this name.
         """
         key = TopicIdPartition(topic_id, partition)
-        found = self.logs.get(key)
+        existing = self.logs.get(key)
         topic_partition = TopicPartition(topic, partition)
-        if found is not None and found.topic_partition == topic_partition:
+        if existing is not None and existing.topic_partition == topic_partition:
             self._undeleted.discard(key)
-            found.update_config(config)
-            return found
+            existing.update_config(config)
+            return existing
         if not is_partition_folder(str(topic_partition)):
             raise KafkaStorageError(f"{str(topic_partition)!r} is no name for a partition's folder")
         self.make_way(key, topic_partition)
@@ -351,9 +353,12 @@ class LogManager:
 
         :raises OSError: a disk failed. The log is where it was, and has failed if the copy could not be taken back.
         """
-        log, file_system = source.logs[key], self.file_system
-        name, high_watermark = log.topic_partition, source.logs.high_watermark(key)
-        directory, old = f"{self._folder}/{name}", f"{source._folder}/{deleted_name(name, uuid4().hex)}"
+        log = source.logs[key]
+        file_system = self.file_system
+        name = log.topic_partition
+        high_watermark = source.logs.high_watermark(key)
+        directory = f"{self._folder}/{name}"
+        old = f"{source._folder}/{deleted_name(name, uuid4().hex)}"
         self._forget_offsets(name)
         if file_system.is_folder(directory):
             raise FileExistsError(errno.EEXIST, "a folder is in the way", directory)
@@ -416,7 +421,8 @@ class LogManager:
     def _take_shortage(self, log: PartitionLog) -> None:
         short = self.short_logs.get(log.topic_partition)
         if short is not None and short.topic_id in (None, log.topic_id):
-            log.missing_up_to, log.missing_epoch = short.missing_up_to, short.latest_epoch
+            log.missing_up_to = short.missing_up_to
+            log.missing_epoch = short.latest_epoch
 
     def _log_failed(self, topic_partition: TopicPartition) -> None:
         if self.failure is None:
@@ -464,7 +470,7 @@ class LogManager:
         logger.info("log_deleted partition=%s folder=%s", log.topic_partition, path)
 
     def is_being_deleted(self, topic_id_partition: TopicIdPartition) -> bool:
-        """True if `delete` has failed for this log, and will be repeated."""
+        """Returns True if `delete` has failed for this log, and will be repeated."""
         return topic_id_partition in self._undeleted
 
     def _delete_undeleted(self) -> None:
@@ -478,12 +484,14 @@ class LogManager:
     def set_aside(
         self, topic_id_partition: TopicIdPartition, reason: SetAsideReason = SetAsideReason.STRAY
     ) -> SetAside | None:
-        """Rule 24: keeps a log with an unknown topic id under another name. An operator may remove it. Returns
-        None if somebody has deleted its folder; the log is then forgotten.
+        """Keeps a log with an unknown topic id under another name (rule 24).
+
+        An operator may remove it. Returns None if somebody has deleted its folder; the log is then forgotten.
 
         :raises KafkaStorageError: the disk failed.
         """
-        log, unique = self.logs[topic_id_partition], uuid4().hex
+        log = self.logs[topic_id_partition]
+        unique = uuid4().hex
         path = self._rename(topic_id_partition, stray_name(log.topic_partition, unique))
         if path is None:
             return None
@@ -534,47 +542,48 @@ class LogManager:
             known = follow_moved_logs(own, partition_folders(self.file_system, self._folder), others)
         self.logs.noted_high_watermarks.update(known.high_watermarks)
         ids = {name: facts.topic_id for name, facts in known.facts.items()}
-        found, removable, self.future_folders = scan_folders(self.file_system, self._folder, ids)
+        found_logs, removable, self.future_folders = scan_folders(self.file_system, self._folder, ids)
         for path in removable:
             self._housekeeping.remove_later(path, 0)
-        began_ms, now_ms = self.clock.monotonic_ms(), self.clock.wall_ms()
+        began_ms = self.clock.monotonic_ms()
+        now_ms = self.clock.wall_ms()
         of_all = LastRun(
             self.was_clean, kept_power=marked.kept_power, committed=None if files.is_checked_lost else Offset(0)
         )
-        checkpoints = (*(each.known for each in others), known)
-        topics = {facts.topic_id: name.topic for each in checkpoints for name, facts in each.facts.items()}
-        found, lost = sort_out_folders(self.file_system, found, known, topics)
+        checkpoints = (*(other.known for other in others), known)
+        topics = {facts.topic_id: name.topic for checkpoint in checkpoints for name, facts in checkpoint.facts.items()}
+        found_logs, lost = sort_out_folders(self.file_system, found_logs, known, topics)
         if self.was_clean:  # a folder that the checkpoints do not know was no replica
             lost = {name: reason for name, reason in lost.items() if name in known.recovery_points}
 
-        def load(each: FoundLog) -> PartitionLog:
-            name = each.topic_partition
+        def load(found_log: FoundLog) -> PartitionLog:
+            name = found_log.topic_partition
             log = load_log(
                 self.file_system,
                 self._pool,
-                LogPlace(name, each.topic_id, each.directory),
+                LogPlace(name, found_log.topic_id, found_log.directory),
                 log_config_of(name.topic),
-                known.last_run(name, each.topic_id, of_all),
+                known.last_run(name, found_log.topic_id, of_all),
                 now_ms=now_ms,
                 rebuilt=self.rebuilt,
                 set_aside=partial(
                     set_aside_tail, self.file_system, self._folder, now_ms, self._config.set_aside_bytes_max
                 ),
-                files=each.files,
+                files=found_log.files,
             )
-            if each.topic_id not in (each.files.written_id, placeholder_id(name.topic)):
-                self._replace_written_id(each)
+            if found_log.topic_id not in (found_log.files.written_id, placeholder_id(name.topic)):
+                self._replace_written_id(found_log)
             return log
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             reported_ms = began_ms
-            for number, log in enumerate(_loaded(load, found, executor, self.clock, is_clean=self.was_clean), 1):
+            for number, log in enumerate(_loaded(load, found_logs, executor, self.clock, is_clean=self.was_clean), 1):
                 self._add(log)
                 if self.clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
                     reported_ms = self.clock.monotonic_ms()
-                    logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
+                    logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found_logs))
                     if on_progress is not None:
-                        on_progress(number, len(found))
+                        on_progress(number, len(found_logs))
         self._take_cleaned(known)
         self._check_nothing_is_missing(known, lost)
         if known.facts.keys() - own.facts.keys():  # before the directories that had these logs forget them
@@ -587,16 +596,16 @@ class LogManager:
             self.clock.monotonic_ms() - began_ms,
         )
 
-    def _replace_written_id(self, found: FoundLog) -> None:
-        if found.files.written_id is not None:
-            self._outvoted_ids[found.topic_partition] = found.files.written_id
+    def _replace_written_id(self, found_log: FoundLog) -> None:
+        if found_log.files.written_id is not None:
+            self._outvoted_ids[found_log.topic_partition] = found_log.files.written_id
         try:
-            restore_topic_id(self.file_system, found.directory, found.topic_id)
+            restore_topic_id(self.file_system, found_log.directory, found_log.topic_id)
         except OSError as error:  # the scrub or the next start writes it
             if not is_out_of_space(error):
                 raise
-        damage = f"{found.directory}/{PARTITION_METADATA} is damaged or missing"
-        self.rebuilt.note(found.topic_partition, damage, "the other files")
+        damage = f"{found_log.directory}/{PARTITION_METADATA} is damaged or missing"
+        self.rebuilt.note(found_log.topic_partition, damage, "the other files")
 
     def _take_cleaned(self, known: CheckpointedOffsets) -> None:
         """Restores the progress of compaction. It begins again if the log may be an older copy: otherwise it would
@@ -617,7 +626,8 @@ class LogManager:
             self.checkpointer.files.forget_cleaned()
 
     def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: dict[TopicPartition, str]) -> None:
-        """Rule 19: a marker promises that the logs are as the checkpoints say, and that recovery did not cut them.
+        """Checks what a marker promises: that the logs are as the checkpoints say, and that recovery did not cut them
+        (rule 19).
 
         If that is not so, the last stop counts as unclean. Then the controller removes this broker from every ISR, and
         elects it only after it has compared the logs.
@@ -635,7 +645,8 @@ class LogManager:
         noted = self.logs.noted_high_watermarks
         for log in self.logs.values():
             self._take_shortage(log)
-            name, shortening = log.topic_partition, log.shortening
+            name = log.topic_partition
+            shortening = log.shortening
             if not known.is_about(name, log.topic_id):
                 del noted[name]
             elif name in noted:
@@ -646,7 +657,10 @@ class LogManager:
             self._checkpoint_findings(known)
 
     def _checkpoint_findings(self, known: CheckpointedOffsets) -> None:
-        """The checkpoints must not promise more than the logs hold now. They go on naming the logs that are gone."""
+        """Writes the checkpoints, which must not promise more than the logs hold now.
+
+        They go on naming the logs that are gone.
+        """
         offsets = self.checkpointer.offsets()
         gone = [name for name in self.short_logs if name in known.facts and self.logs.key_of(name) is None]
         nothing = dict.fromkeys(gone, Offset(0))
@@ -747,7 +761,12 @@ class LogManager:
 
 
 def _loaded(
-    load: Callable[[FoundLog], PartitionLog], found: list[FoundLog], executor: Executor, clock: Clock, *, is_clean: bool
+    load: Callable[[FoundLog], PartitionLog],
+    found_logs: list[FoundLog],
+    executor: Executor,
+    clock: Clock,
+    *,
+    is_clean: bool,
 ) -> Iterator[PartitionLog]:
     """Loads the logs, in their order.
 
@@ -755,12 +774,14 @@ def _loaded(
     which takes several times as long. So after a clean stop, they are used only while the files come from a slow disk.
     """
     if not is_clean:
-        yield from executor.map(load, found)
+        yield from executor.map(load, found_logs)
         return
     waits_for_disk = False
-    for first in range(0, len(found), _LOGS_AT_ONCE):
-        logs, blocks_before = found[first : first + _LOGS_AT_ONCE], _blocks_read()
-        began_ms, worked_before_s = clock.monotonic_ms(), time.thread_time()
+    for first in range(0, len(found_logs), _LOGS_AT_ONCE):
+        logs = found_logs[first : first + _LOGS_AT_ONCE]
+        blocks_before = _blocks_read()
+        began_ms = clock.monotonic_ms()
+        worked_before_s = time.thread_time()
         yield from executor.map(load, logs) if waits_for_disk else map(load, logs)
         is_slow = clock.monotonic_ms() - began_ms > _SLOW_DISK_FACTOR * 1000 * (time.thread_time() - worked_before_s)
         waits_for_disk = is_slow and _blocks_read() - blocks_before >= _BLOCKS_PER_PAGE * len(logs)

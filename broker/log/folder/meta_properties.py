@@ -65,7 +65,7 @@ class MetaProperties:
             lines.append(f"{_FOR_TESTS}=true")
         if self.broker_directory_id is not None:
             lines.append(f"{_BROKER_DIRECTORY_ID}={encode_uuid(self.broker_directory_id)}")
-        lines += (f"{_SIBLING}{encode_uuid(each)}={quote(path)}" for each, path in self.siblings)
+        lines += (f"{_SIBLING}{encode_uuid(directory_id)}={quote(path)}" for directory_id, path in self.siblings)
         text = "\n".join(lines) + "\n"
         return text + _CHECKSUM_LINE.format(crc32c(text.encode()))
 
@@ -117,7 +117,7 @@ def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
 
 
 def _is_damaged(data: bytes) -> bool:
-    """True if the checksum is wrong or missing, unless Apache Kafka has written the file."""
+    """Returns True if the checksum is wrong or missing, unless Apache Kafka has written the file."""
     content = data[: -len(_CHECKSUM_LINE.format(0))]
     if data == content + _CHECKSUM_LINE.format(crc32c(content)).encode():
         return False
@@ -137,7 +137,8 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         entries = parse_meta_properties(text)
         if entries["version"] != _VERSION:
             raise LogDirectoryError(f"{path} has version {entries['version']!r}; only {_VERSION} is known")
-        node_id, directory_id = BrokerId(int(entries["node.id"])), decode_uuid(entries["directory.id"])
+        node_id = BrokerId(int(entries["node.id"]))
+        directory_id = decode_uuid(entries["directory.id"])
         if entries.get(_FORMAT_KEY) != _FORMAT:
             raise LogDirectoryError(
                 f"{folder} was written by another version of Klamm, in a format that this one cannot read. Nothing was "

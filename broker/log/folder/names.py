@@ -63,7 +63,7 @@ def partition_folders(file_system: FileSystem, folder: str) -> set[TopicPartitio
 
     :raises OSError: the disk failed.
     """
-    return {name for each in file_system.list_folder(folder) if (name := parse_partition_folder(each)) is not None}
+    return {name for entry in file_system.list_folder(folder) if (name := parse_partition_folder(entry)) is not None}
 
 
 def future_name(topic_partition: TopicPartition, topic_id: TopicId) -> str:
@@ -82,7 +82,10 @@ def stray_name(topic_partition: TopicPartition, unique: str) -> str:
 
 
 def parse_stray_name(name: str) -> tuple[TopicPartition, str] | None:
-    """The reverse of `stray_name`; None for any other name. A very long name of a topic has lost its end."""
+    """Parses a name that `stray_name` has made.
+
+    Returns None for any other name. A very long name of a topic has lost its end.
+    """
     match = _STRAY_FOLDER.fullmatch(name)
     return None if match is None else (TopicPartition(match[1], int(match[2])), match[3])
 
@@ -97,7 +100,9 @@ def scan_folders(file_system: FileSystem, folder: str, checkpointed: Mapping[Top
 
     :raises OSError: the disk failed.
     """
-    found, removable, futures = [], [], {}
+    logs = []
+    removable = []
+    futures = {}
     for name in sorted(file_system.list_folder(folder)):
         directory = f"{folder}/{name}"
         if not file_system.is_folder(directory):
@@ -117,17 +122,19 @@ def scan_folders(file_system: FileSystem, folder: str, checkpointed: Mapping[Top
         files = LogFiles(file_system, directory, topic_partition)
         topic_id = files.elect_topic_id(checkpointed.get(topic_partition))
         if topic_id is not None:
-            found.append(FoundLog(topic_partition, topic_id, directory, files))
+            logs.append(FoundLog(topic_partition, topic_id, directory, files))
         elif not may_be_log(file_system, directory):
             logger.warning("unknown_folder path=%s", directory)
         elif files.holds_data():
             logger.error("log_without_topic_id path=%s", directory)
-            found.append(FoundLog(topic_partition, placeholder_id(topic_partition.topic), directory, files))
+            logs.append(FoundLog(topic_partition, placeholder_id(topic_partition.topic), directory, files))
         else:  # a crash while the log was created, or a full disk without space for a new name
             file_system.remove_tree(directory)
-    return FolderScan(found, removable, futures)
+    return FolderScan(logs, removable, futures)
 
 
 def may_be_log(file_system: FileSystem, directory: str) -> bool:
-    """False if a folder with the name of a partition has other files than a log, so that it must be somebody else's."""
+    """Returns False if a folder with the name of a partition has other files than a log, so that it must be somebody
+    else's.
+    """
     return all(_FILE_OF_A_LOG.fullmatch(name) for name in file_system.list_folder(directory))

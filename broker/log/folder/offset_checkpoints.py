@@ -65,12 +65,12 @@ class CheckpointedOffsets:
     checked_high_watermarks: Offsets = field(default_factory=dict)  # higher than Kafka's, if that file is old
 
     def is_about(self, name: TopicPartition, topic_id: TopicId) -> bool:
-        """False if the offsets under this name are known to be those of another topic."""
+        """Returns False if the offsets under this name are known to be those of another topic."""
         facts = self.facts.get(name)
         return facts is None or facts.topic_id == topic_id
 
     def committed(self, name: TopicPartition) -> Offset:
-        """The end of the records that are known to have been committed."""
+        """Returns the end of the records that are known to have been committed."""
         facts = self.facts.get(name)
         high_watermark = max(self.high_watermarks.get(name, 0), self.checked_high_watermarks.get(name, 0))
         return Offset(max(high_watermark, 0 if facts is None else facts.missing_up_to))
@@ -107,17 +107,21 @@ class OffsetCheckpoints:
         self.generation = 0
 
     def outdate(self) -> None:
-        """Call this when a log was removed. Offsets that were collected before will not be written any more."""
+        """Notes that the offsets have changed, for example because a log was removed.
+
+        Offsets that were collected before will not be written any more.
+        """
         self.generation += 1
 
     def names(self, topic_partition: TopicPartition) -> bool:
-        """True if a file on disk mentions a log with this name. Waits for a running write."""
+        """Returns True if a file on disk mentions a log with this name. Waits for a running write."""
         with self._lock:
             return topic_partition in self._on_disk
 
     def are_past(self, topic_partition: TopicPartition, recovery_point: Offset, log_start_offset: Offset) -> bool:
-        """True if the recovery point or the log start on disk may be larger than these. Offsets that were collected
-        before this call will not be written any more. Waits for a running write.
+        """Returns True if the recovery point or the log start on disk may be larger than these.
+
+        Offsets that were collected before this call will not be written any more. Waits for a running write.
         """
         with self._lock:
             self.generation += 1
@@ -143,18 +147,18 @@ class OffsetCheckpoints:
         if self._file_system.status(f"{self._folder}/{CLEANER_CHECKPOINT}") is None:
             self._written[CLEANER_CHECKPOINT] = {}  # most brokers have no compacted logs
         for column, (name, offsets) in enumerate(zip(_KAFKAS_FILES[:3], files, strict=False)):
-            is_older = clean and any(offsets.get(each) != log[column] for each, log in checked.items())
+            is_older = clean and any(offsets.get(partition) != log[column] for partition, log in checked.items())
             if checked and (is_older or not offsets):
                 self._rebuilt.note(None, f"{self._folder}/{name} is damaged, old or missing", CHECKED_CHECKPOINT)
         deleted_below = dict(starts)
-        for each, log in checked.items():
-            starts[each] = log.log_start_offset
-            recovery_points[each] = min(log.recovery_point, recovery_points.get(each, log.recovery_point))
-            high_watermarks[each] = min(log.high_watermark, high_watermarks.get(each, log.high_watermark))
-            if each in cleaned:  # `forget_cleaned` removes only Kafka's file
-                cleaned[each] = min(log.cleaned_to, cleaned[each])
-        facts = {each: log.facts for each, log in checked.items()}
-        committed = {each: log.high_watermark for each, log in checked.items()}
+        for partition, log in checked.items():
+            starts[partition] = log.log_start_offset
+            recovery_points[partition] = min(log.recovery_point, recovery_points.get(partition, log.recovery_point))
+            high_watermarks[partition] = min(log.high_watermark, high_watermarks.get(partition, log.high_watermark))
+            if partition in cleaned:  # `forget_cleaned` removes only Kafka's file
+                cleaned[partition] = min(log.cleaned_to, cleaned[partition])
+        facts = {partition: log.facts for partition, log in checked.items()}
+        committed = {partition: log.high_watermark for partition, log in checked.items()}
         return CheckpointedOffsets(recovery_points, starts, high_watermarks, cleaned, facts, deleted_below, committed)
 
     def _read_checked(self) -> dict[TopicPartition, CheckedLog]:
@@ -216,7 +220,8 @@ class OffsetCheckpoints:
         changed: dict[str, Offsets] = {}
         files = (offsets.log_starts, offsets.recovery_points, offsets.high_watermarks, offsets.cleaned)
         self._on_disk.update(*files)
-        is_checked, self._checked = self._checked == offsets, None  # unknown until the folder is synced
+        is_checked = self._checked == offsets
+        self._checked = None  # unknown until the folder is synced
         for name, values in zip(_KAFKAS_FILES, files, strict=True):
             if self._written.get(name) != values:
                 self._written.pop(name, None)

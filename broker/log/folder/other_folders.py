@@ -52,7 +52,7 @@ def follow_moved_logs(
         name: other.known for other in others for name in sorted(unknown - other.names) if name in other.known.facts
     }
     columns: dict[str, Mapping[TopicPartition, Any]] = {}
-    for column in (each.name for each in fields(known)):
+    for column in (field.name for field in fields(known)):
         own = {name: value for name, value in getattr(known, column).items() if name not in gone}
         columns[column] = own | {
             name: getattr(there, column)[name] for name, there in come.items() if name in getattr(there, column)

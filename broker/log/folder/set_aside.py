@@ -109,7 +109,7 @@ class SetAsideFolders:
         """Called with a folder that is gone, and whether it had to make room."""
 
     async def entries(self) -> list[SetAside]:
-        """All folders as they are on the disk now, the oldest first.
+        """Returns all folders as they are on the disk now, the oldest first.
 
         :raises KafkaStorageError: the disk failed.
         """
@@ -118,28 +118,33 @@ class SetAsideFolders:
 
     async def _load(self) -> dict[str, SetAside]:
         try:
-            found = await asyncio.to_thread(self._scan)
+            scanned = await asyncio.to_thread(self._scan)
         except OSError as error:
             raise KafkaStorageError(f"cannot list {self._folder}: {error}") from error
-        before, self._known = self._known or {}, found
+        before = self._known or {}
+        self._known = scanned
         for name, entry in before.items():
-            if name not in found:  # removed by hand
+            if name not in scanned:  # removed by hand
                 self.on_dropped(entry, False)
-        return found
+        return scanned
 
     def _scan(self) -> dict[str, SetAside]:
-        found = {}
+        entries = {}
         for name in self._file_system.list_folder(self._folder):
             parsed = parse_stray_name(name)
             if parsed is not None and self._file_system.is_folder(f"{self._folder}/{name}"):
-                found[name] = self._entry(f"{self._folder}/{name}", *parsed)
-        return found
+                entries[name] = self._entry(f"{self._folder}/{name}", *parsed)
+        return entries
 
     def _entry(self, path: str, topic_partition: TopicPartition, unique: str) -> SetAside:
         bases = self._segments_in(path)
-        files = [each for base in bases if (each := self._file_system.status(f"{path}/{file_name(base, LOG_SUFFIX)}"))]
-        size_bytes, time_ms = sum(each.size for each in files), max((each.modified_ms for each in files), default=0)
-        first, log_dir = min(bases, default=0), os.path.abspath(self._folder)
+        files = [
+            status for base in bases if (status := self._file_system.status(f"{path}/{file_name(base, LOG_SUFFIX)}"))
+        ]
+        size_bytes = sum(file.size for file in files)
+        time_ms = max((file.modified_ms for file in files), default=0)
+        first = min(bases, default=0)
+        log_dir = os.path.abspath(self._folder)
         entry = SetAside(topic_partition, unique, SetAsideReason.STRAY, first, None, size_bytes, time_ms, log_dir)
         try:
             content = json.loads(self._pread(f"{path}/{DESCRIPTION}", _DESCRIPTION_BYTES_MAX, 0))
@@ -156,7 +161,10 @@ class SetAsideFolders:
     # -- setting aside
 
     def may_keep(self, log: PartitionLog) -> bool:
-        """True if this log has records and fits in the space for set-aside logs. Call `trim` after keeping it."""
+        """Returns True if this log has records and fits in the space for set-aside logs.
+
+        Call `trim` after keeping it.
+        """
         return 0 < log.size_bytes <= self._bytes_max and not self._disk.gauge.refuses_copies
 
     async def trim(self) -> None:
@@ -226,7 +234,7 @@ class SetAsideFolders:
             await self._remove(entry, makes_room=True)
 
     def _to_drop(self, known: dict[str, SetAside], size_bytes: int) -> list[SetAside] | None:
-        """The oldest precautions to drop so that a new copy fits; None if that would not be enough."""
+        """Returns the oldest precautions to drop so that a new copy fits; None if that would not be enough."""
         copies = [entry for entry in known.values() if entry.reason in _COPIES]
         excess = sum(entry.size_bytes for entry in copies) + size_bytes - self._bytes_max
         spare = [entry for entry in copies if entry.reason is SetAsideReason.PRECAUTION]
@@ -318,7 +326,7 @@ class SetAsideFolders:
         await asyncio.to_thread(self._file_system.remove_tree, path)
 
     def _existing(self, topic_partition: TopicPartition, unique: str) -> str:
-        """The path of a folder that a client has named. It cannot lead out of the data folder."""
+        """Returns the path of a folder that a client has named. It cannot lead out of the data folder."""
         name = stray_name(topic_partition, unique)
         path = f"{self._folder}/{name}"
         if parse_stray_name(name) != (topic_partition, unique) or not self._file_system.is_folder(path):
@@ -343,14 +351,15 @@ class _Part(NamedTuple):
 
 
 def _parts(log: PartitionLog, first: Offset, end: Offset) -> list[_Part]:
-    """From the batch that holds `first` to the end of the segment that holds the last offset."""
+    """Returns the parts from the batch that holds `first` to the end of the segment that holds the last offset."""
     head, *rest = log.segments.from_offset(first)
     try:
         begin, base_offset = head.locate(first, log.state.has_gaps) or (head.size, first)
     except (OSError, CorruptFileError):  # too much is better than too little
-        begin, base_offset = 0, head.base_offset
+        begin = 0
+        base_offset = head.base_offset
     parts = [_Part(head, base_offset, begin, head.size)]
-    parts += (_Part(each, each.base_offset, 0, each.size) for each in rest if each.base_offset < end)
+    parts += (_Part(segment, segment.base_offset, 0, segment.size) for segment in rest if segment.base_offset < end)
     return [part for part in parts if part.end > part.begin]
 
 
@@ -360,8 +369,9 @@ def _check_unchanged(log: PartitionLog, truncations: int, segment: Segment | Non
 
 
 def _readable(segment: Segment, position: int, size: int) -> bytes:
-    """The bytes of a segment, with zeros for pages that the disk cannot read. A log with a bad sector must not keep
-    its replica waiting for ever.
+    """Returns the bytes of a segment, with zeros for pages that the disk cannot read.
+
+    A log with a bad sector must not keep its replica waiting for ever.
     """
     for _ in range(1 if size > _PAGE_BYTES else 3):
         try:

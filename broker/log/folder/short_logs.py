@@ -27,7 +27,7 @@ class ShortLog(NamedTuple):
     latest_epoch: EpochEntry | None = None  # as the folder's checkpoint knew it
 
     def kept(self, log: PartitionLog) -> ShortLog:
-        """What is left of this if the log stays, because it has got its lost topic id back."""
+        """Returns what is left of this if the log stays, because it has got its lost topic id back."""
         missing_up_to = self.missing_up_to if self.missing_up_to > log.log_end_offset else Offset(0)
         if log.shortening is None:
             return ShortLog(self.reason, log.topic_id, missing_up_to, latest_epoch=self.latest_epoch)
@@ -41,34 +41,42 @@ class ShortLog(NamedTuple):
 def find_short_logs(
     logs: LogTable, known: CheckpointedOffsets, set_aside: Mapping[TopicPartition, str], *, clean: bool
 ) -> dict[TopicPartition, ShortLog]:
-    """If this finds any, the last stop counts as unclean. Then the controller elects this broker only after it has
+    """Finds the logs that hold less than the checkpoints promise.
+
+    If this finds any, the last stop counts as unclean. Then the controller elects this broker only after it has
     compared the logs. `set_aside` has the logs whose folders the start has set aside, and why.
     """
-    found, unusable = {}, dict(set_aside)
+    short_logs = {}
+    unusable = dict(set_aside)
     for log in logs.values():
         if log.topic_id == placeholder_id(log.topic_partition.topic):  # lost, until `ShortLog.kept`
             unusable[log.topic_partition] = "its folder had lost its topic id"
         elif (short := _compare(log, known, clean=clean)) is not None:
-            found[log.topic_partition] = short
+            short_logs[log.topic_partition] = short
     for name, recovery_point in known.recovery_points.items():
-        key, facts = logs.key_of(name), known.facts.get(name)
+        key = logs.key_of(name)
+        facts = known.facts.get(name)
         if key is not None and (facts is None or facts.topic_id == key.topic_id):
             continue
         committed = known.committed(name)
         if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
-            found[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
+            short_logs[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
     for name, reason in unusable.items():
         is_end_unknown = name not in known.high_watermarks
-        found[name] = ShortLog(reason, None, known.committed(name), drops_records=True, is_end_unknown=is_end_unknown)
-    for name, short in found.items():
+        short_logs[name] = ShortLog(
+            reason, None, known.committed(name), drops_records=True, is_end_unknown=is_end_unknown
+        )
+    for name, short in short_logs.items():
         logger.warning("log_may_be_short partition=%s reason=%s", name, short.reason)
         if (facts := known.facts.get(name)) is not None:
-            found[name] = short._replace(latest_epoch=facts.latest_epoch)
-    return found
+            short_logs[name] = short._replace(latest_epoch=facts.latest_epoch)
+    return short_logs
 
 
 def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> ShortLog | None:
-    name, end, shortening = log.topic_partition, log.log_end_offset, log.shortening
+    name = log.topic_partition
+    end = log.log_end_offset
+    shortening = log.shortening
     if not known.is_about(name, log.topic_id):
         return (
             None

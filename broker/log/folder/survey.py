@@ -40,11 +40,13 @@ def survey_logs(file_system: FileSystem, folder: str) -> Iterator[LogSurvey]:
     :raises OSError: the folder cannot be listed.
     """
     for name in sorted(file_system.list_folder(folder)):
-        directory, (topic, _, number) = f"{folder}/{name}", name.rpartition("-")
+        directory = f"{folder}/{name}"
+        topic, _, number = name.rpartition("-")
         if not is_partition_folder(name) or not file_system.is_folder(directory) or int(number) >= 2**31:
             continue
         try:
-            topic_id, files = read_topic_id(file_system, directory), sorted(file_system.list_folder(directory))
+            topic_id = read_topic_id(file_system, directory)
+            files = sorted(file_system.list_folder(directory))
         except (FileNotFoundError, CorruptFileError):
             continue
         if topic_id is not None:
@@ -70,18 +72,18 @@ def _checkpoint(file_system: FileSystem, directory: str) -> Sequence[EpochEntry]
 def _numbers(
     file_system: FileSystem, directory: str, files: list[str], checkpoint: Sequence[EpochEntry]
 ) -> tuple[set[int], set[int]]:
-    """The leader epochs and producer ids in the small files, and in the last segment that has batches."""
-    epochs: set[int] = {each.epoch for each in checkpoint}
+    """Returns the leader epochs and producer ids in the small files, and in the last segment that has batches."""
+    epochs: set[int] = {entry.epoch for entry in checkpoint}
     producer_ids: set[int] = set()
     has_snapshot = has_batches = False
-    for found in filter(None, map(_NUMBERED.fullmatch, reversed(files))):
-        path = f"{directory}/{found[0]}"
+    for match in filter(None, map(_NUMBERED.fullmatch, reversed(files))):
+        path = f"{directory}/{match[0]}"
         with suppress(*_UNREADABLE):
-            if found[2] == SNAPSHOT_SUFFIX and not has_snapshot:
-                producer_ids.update(ProducerStates.decode(read_file(file_system, path), Offset(int(found[1]))))
+            if match[2] == SNAPSHOT_SUFFIX and not has_snapshot:
+                producer_ids.update(ProducerStates.decode(read_file(file_system, path), Offset(int(match[1]))))
                 has_snapshot = True
-            elif found[2] == LOG_SUFFIX and not has_batches:
-                for header in _headers(file_system, path, int(found[1])):
+            elif match[2] == LOG_SUFFIX and not has_batches:
+                for header in _headers(file_system, path, int(match[1])):
                     epochs.add(header.partition_leader_epoch)
                     producer_ids.add(header.producer_id)
                     has_batches = True
@@ -89,7 +91,7 @@ def _numbers(
 
 
 def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[RecordBatchHeader]:
-    """Those of all intact batches, also after damage."""
+    """Yields the headers of all intact batches, also of those after damage."""
     descriptor = file_system.open(path, read_only=True)
     try:
         scan = SegmentScan(
@@ -99,7 +101,7 @@ def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[R
             end_offset=None,
             gaps=True,
         )
-        yield from (each.header for each in scan.run() if isinstance(each, IntactBatch))
+        yield from (scanned.header for scanned in scan.run() if isinstance(scanned, IntactBatch))
     finally:
         file_system.close(descriptor)
 
@@ -129,7 +131,10 @@ def _epoch_starts(
 
 
 def _follows_older_epoch(batch: RecordBatchHeader, previous: RecordBatchHeader | None) -> bool:
-    """The checkpoint does not prove it: one that was rebuilt lets an epoch begin after a missing segment."""
+    """Returns True if the batch directly follows one of an older epoch.
+
+    The checkpoint does not prove it: one that was rebuilt lets an epoch begin after a missing segment.
+    """
     if previous is None or previous.next_offset != batch.base_offset:
         return False
     return previous.partition_leader_epoch < batch.partition_leader_epoch
@@ -145,7 +150,8 @@ def _batch_at(
     """Returns the batch before this offset in the segment, and the intact batch that begins there."""
     path = f"{directory}/{file_name(segment, LOG_SUFFIX)}"
     size = status.size if (status := file_system.status(path)) else 0
-    position, previous = _position_before(file_system, directory, segment, offset), None
+    position = _position_before(file_system, directory, segment, offset)
+    previous = None
     descriptor = file_system.open(path, read_only=True)
     try:
         read = partial(_read, file_system, descriptor)
@@ -154,7 +160,8 @@ def _batch_at(
             if header.base_offset >= offset or header.size_bytes < HEADER_SIZE:
                 scan = SegmentScan(read, size, base_offset=segment, end_offset=None, gaps=True)
                 return previous, header if header.base_offset == offset and scan.is_intact(position, offset) else None
-            position, previous = position + header.size_bytes, header
+            position += header.size_bytes
+            previous = header
         return previous, None
     finally:
         file_system.close(descriptor)
@@ -165,7 +172,7 @@ def _read(file_system: FileSystem, descriptor: int, position: int, size: int) ->
 
 
 def _position_before(file_system: FileSystem, directory: str, segment: int, offset: int) -> int:
-    """Where the index has the last batch that ends below this offset; 0 without one. It is not checked."""
+    """Returns where the index has the last batch that ends below this offset; 0 without one. It is not checked."""
     entry = OffsetIndex.entry
     with suppress(OSError):
         data = read_file(file_system, f"{directory}/{file_name(segment, INDEX_SUFFIX)}")

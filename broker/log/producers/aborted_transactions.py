@@ -61,11 +61,11 @@ class AbortedTransactions:
             index.relocate(self._path(index.base_offset))
 
     def __len__(self) -> int:
-        """The number of entries."""
+        """Returns the number of entries."""
         return sum(map(len, self._indexes))
 
     def __bool__(self) -> bool:
-        """Faster than to count them: each fetch asks."""
+        """Returns True if there are entries. Each fetch asks, and this is faster than counting them."""
         return bool(self._indexes)
 
     def _new(self, base_offset: int) -> TransactionIndex:
@@ -82,22 +82,22 @@ class AbortedTransactions:
         :raises OSError: the disk failed.
         :raises CorruptFileError: it did so again after an index was rebuilt.
         """
-        return [AbortedTransaction(each.producer_id, each.first_offset) for each in self.markers(start, end)]
+        return [AbortedTransaction(marker.producer_id, marker.first_offset) for marker in self.markers(start, end)]
 
     def markers(self, start: Offset, end: Offset) -> list[AbortMarker]:
-        """Like `find`, with the offsets of their markers."""
-        found: list[AbortMarker] = []
+        """Returns the same as `find`, with the offsets of their markers."""
+        markers: list[AbortMarker] = []
         for position in range(max(bisect_right(self._indexes, start, key=_base_offset) - 1, 0), len(self._indexes)):
-            count = len(found)
+            count = len(markers)
             try:
-                is_last = self._indexes[position].find(start, end, found)
+                is_last = self._indexes[position].find(start, end, markers)
             except CorruptFileError as error:
-                del found[count:]
-                is_last = self._rebuilt(position, error, is_read=True).find(start, end, found)
+                del markers[count:]
+                is_last = self._rebuilt(position, error, is_read=True).find(start, end, markers)
             if is_last:
                 break
-        found.sort(key=attrgetter("first_offset"))
-        return found
+        markers.sort(key=attrgetter("first_offset"))
+        return markers
 
     def sources(self) -> list[IndexSource]:
         """Returns the files, which hold every entry now.
@@ -108,8 +108,8 @@ class AbortedTransactions:
         for index in tuple(self._indexes):
             self.verify(index.base_offset, is_read=True)
         return [
-            IndexSource(self._path(each.base_offset), each.size, each.base_offset, each.checksums)
-            for each in self._indexes
+            IndexSource(self._path(index.base_offset), index.size, index.base_offset, index.checksums)
+            for index in self._indexes
         ]
 
     def _position_of(self, base_offset: int) -> int | None:
@@ -165,7 +165,7 @@ class AbortedTransactions:
         self.add_all(segment_base_offset, (marker,))
 
     def add_all(self, segment_base_offset: int, markers: Sequence[AbortMarker]) -> None:
-        """Like `add`, with one write for all."""
+        """Adds several entries with one write; see `add`."""
         if not markers:
             return
         position = bisect_left(self._indexes, segment_base_offset, key=_base_offset)
@@ -176,7 +176,10 @@ class AbortedTransactions:
         self._write_if_possible(self._indexes[position])
 
     def _write_if_possible(self, index: TransactionIndex) -> None:
-        """If the disk fails, the entries stay in memory, and the next flush must write them."""
+        """Tries to write the new entries.
+
+        If the disk fails, the entries stay in memory, and the next flush must write them.
+        """
         try:
             index.write_out()
         except OSError as error:

@@ -45,7 +45,7 @@ class OpenTransactions:
         self.any = False  # checked at each fetch: if it is false, everything committed is stable
 
     def __len__(self) -> int:
-        """The number of transactions without a marker."""
+        """Returns the number of transactions without a marker."""
         return len(self._first_offsets)
 
     def begin(self, first_offset: int) -> None:
@@ -65,7 +65,8 @@ class OpenTransactions:
 
     def last_stable_offset(self, high_watermark: Offset) -> Offset:
         """Returns the end of what is decided. It may lie below the log start, if records were deleted."""
-        ended, first_offsets = self._ended, self._first_offsets
+        ended = self._ended
+        first_offsets = self._first_offsets
         while ended and ended[0][0] < high_watermark:
             ended.popleft()
         if not ended and not first_offsets:

@@ -132,7 +132,9 @@ def _decode_body(data: bytes, position: int) -> tuple[Producers, int | None]:
         producer_id, epoch, sequence, offset, delta, timestamp, coordinator, start = _ENTRY.unpack_from(data, position)
         position += _ENTRY.size
         entry = producers[producer_id] = ProducerEntry()
-        entry.epoch, entry.last_timestamp_ms, entry.coordinator_epoch = epoch, timestamp, coordinator
+        entry.epoch = epoch
+        entry.last_timestamp_ms = timestamp
+        entry.coordinator_epoch = coordinator
         entry.transaction_start = None if start < 0 else Offset(start)
         if offset >= 0:
             last_batches[producer_id] = _batch(sequence, offset, delta, timestamp)

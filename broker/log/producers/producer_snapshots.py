@@ -64,7 +64,7 @@ class ProducerSnapshots:
         self._folder = directory
 
     def is_synced_at(self, offset: int) -> bool:
-        """True if the latest snapshot is at `offset`, and on disk."""
+        """Returns True if the latest snapshot is at `offset`, and on disk."""
         return self._offsets[-1:] == [offset] and offset not in self._unsynced
 
     def latest_up_to(self, offset: int) -> int:
@@ -81,7 +81,8 @@ class ProducerSnapshots:
 
         :raises OSError: the disk failed.
         """
-        offset, data = states.end_offset, states.encode()
+        offset = states.end_offset
+        data = states.encode()
         self.due_in = max(_DISTANCE_BYTES, _WEIGHT * len(data))
         path = self.path(offset)
         self._unsynced.add(offset)
@@ -99,7 +100,7 @@ class ProducerSnapshots:
             self._file_system.close(descriptor)
 
     def sync(self, offset: int) -> None:
-        """Call this for a snapshot that no batches on this disk can replace.
+        """Syncs the snapshot at this offset. Call this for a snapshot that no batches on this disk can replace.
 
         :raises OSError: the disk failed.
         """
@@ -149,12 +150,14 @@ class ProducerSnapshots:
         return ProducerStates(Offset(start_offset))
 
     def read_latest(self, start_offset: int, end_offset: int) -> ProducerStates:
-        """Like `load_latest`, but keeps the snapshots past `end_offset`."""
-        earlier = map(self._read, [each for each in reversed(self._offsets) if start_offset <= each <= end_offset])
+        """Reads the state like `load_latest`, but keeps the snapshots past `end_offset`."""
+        earlier = map(
+            self._read, [offset for offset in reversed(self._offsets) if start_offset <= offset <= end_offset]
+        )
         return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
 
     def verify(self, offset: int) -> bool:
-        """True if an intact snapshot is at `offset`. It removes a damaged one.
+        """Returns True if an intact snapshot is at `offset`. It removes a damaged one.
 
         :raises OSError: the disk failed.
         """
@@ -235,7 +238,7 @@ class ProducerSnapshots:
             if segment.base_offset > base_offset:
                 break
             scan = _scan(segment, None)
-            for position, header in (each for each in scan.run() if isinstance(each, IntactBatch)):
+            for position, header in (scanned for scanned in scan.run() if isinstance(scanned, IntactBatch)):
                 if header.producer_id >= 0 and header.base_offset >= states.end_offset:
                     aborted = replay_batch(states, scan.read, position, header)
                     if aborted is not None and segment.base_offset == base_offset:
@@ -257,7 +260,10 @@ class ProducerSnapshots:
         self._unsynced.intersection_update(self._offsets)
 
     def _discard(self, offset: int) -> None:
-        """Only renames the file, because an append waits. Removing it can take seconds while the disk is busy."""
+        """Discards a snapshot.
+
+        It only renames the file, because an append waits. Removing it can take seconds while the disk is busy.
+        """
         path = self.path(offset)
         self._unsynced.discard(offset)
         try:
@@ -330,8 +336,10 @@ def replay_batch(
 
 
 def _most_spare(offsets: list[int]) -> int:
-    """Which of the snapshots between the first of these offsets and the last is to go: the one whose neighbours are
-    closest to each other, measured by how far away the end is. So a cut reads about as much as it takes away.
+    """Chooses a snapshot to remove between the first of these offsets and the last.
+
+    It is the one whose neighbours are closest to each other, measured by how far away the end is. So a cut reads about
+    as much as it takes away.
     """
     end = offsets[-1]
     return max(range(len(offsets) - 2), key=lambda index: (end - offsets[index + 2]) / (end - offsets[index]))

@@ -143,7 +143,7 @@ class ProducerStates:
         )
 
     def check_own_state(self, header: RecordBatchHeader) -> None:
-        """Like `check`, for a batch that a coordinator writes for a producer. Its sequence number means nothing.
+        """Checks a batch that a coordinator writes for a producer; see `check`. Its sequence number means nothing.
 
         :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
         """
@@ -204,7 +204,8 @@ class ProducerStates:
 
     def record(self, header: RecordBatchHeader, base_offset: int, timestamp_ms: int) -> None:
         """Remembers a batch that was appended at `base_offset`. Accepts every batch: the leader has checked it."""
-        entries, producer_id = self._entries, header.producer_id
+        entries = self._entries
+        producer_id = header.producer_id
         entry = entries.get(producer_id)
         if entry is None:
             entry = self._add(producer_id)
@@ -229,7 +230,7 @@ class ProducerStates:
     def record_marker(
         self, header: RecordBatchHeader, offset: int, marker: TransactionMarker | None
     ) -> AbortMarker | None:
-        """Like `record`, for a control batch. `marker` is its content; None if compaction has emptied it.
+        """Records a control batch; see `record`. `marker` is its content; None if compaction has emptied it.
 
         Returns the entry for the index of aborted transactions, if this is one that has written something.
         """
@@ -240,7 +241,8 @@ class ProducerStates:
         entry.seen = True
         entry.last_timestamp_ms = header.max_timestamp
         if marker is not None and marker.coordinator_epoch != entry.coordinator_epoch:
-            entry.coordinator_epoch, entry.decision = marker.coordinator_epoch, 0
+            entry.coordinator_epoch = marker.coordinator_epoch
+            entry.decision = 0
         first_offset = entry.transaction_start
         if first_offset is None:
             return None

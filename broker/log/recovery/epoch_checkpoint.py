@@ -30,7 +30,8 @@ class EpochCheckpoint:
         try:
             self.on_disk = tuple(read_epochs(storage.file_system, self._path) or ())
         except CorruptFileError as error:
-            self.on_disk, self._damage = (), error
+            self.on_disk = ()
+            self._damage = error
         self.cache = EpochCache(self.on_disk) if self.on_disk else None  # an empty file says nothing about the batches
         self.is_owed = False
         """True if the file differs from the result of `settle`, so that the next append must write it."""
@@ -43,19 +44,22 @@ class EpochCheckpoint:
         If all records were deleted, the last epoch stays, as it does while the log is open. It tells a new leader
         whether this replica ends with the leader's history (rule 12).
         """
-        cache, known = verdict.cache, verdict.cache.entries
+        cache = verdict.cache
+        known = verdict.cache.entries
         if not known or start < known[0].start_offset:  # the log start was not in a checkpoint yet
             cache = below(known[0].start_offset if known else end)
             for entry in known:
                 cache.assign(*entry)
-        last, noted = cache.latest_epoch, self._last_run.latest_epoch
+        last = cache.latest_epoch
+        noted = self._last_run.latest_epoch
         if start == end and noted is not None and noted.start_offset == end and (last is None or is_synced):
             last = noted.epoch  # no batch shows it
         cache.truncate_from_end(end)
         cache.truncate_from_start(start)
         if start == end > 0 and cache.latest_epoch is None and last is not None:
             cache.assign(last, end)
-        entries, had_power = cache.entries, self._last_run.clean or self._last_run.kept_power
+        entries = cache.entries
+        had_power = self._last_run.clean or self._last_run.kept_power
         if self._damage is not None or (verdict.is_rebuilt and entries and had_power):
             self._storage.note_rebuilt(self._damage or f"{self._path} is missing or does not fit the batches")
         if is_synced and entries and entries == self.on_disk[:-1]:
@@ -80,10 +84,10 @@ def epochs_below(runs: Sequence[EpochRun], unread: Iterable[Segment], has_gaps: 
     known = [run for run in runs if run.base_offset < limit]
     known_from = min(known[0].after if known else limit, limit)
     earlier: list[EpochRun] = []
-    for segment in (each for each in unread if each.base_offset < known_from):
+    for segment in (segment for segment in unread if segment.base_offset < known_from):
         after = segment.base_offset
         scan = SegmentScan(segment.pread, segment.size, base_offset=after, end_offset=None, gaps=has_gaps)
-        for header in (each.header for each in scan.run() if isinstance(each, IntactBatch)):
+        for header in (scanned.header for scanned in scan.run() if isinstance(scanned, IntactBatch)):
             if header.base_offset >= known_from:
                 break
             if not earlier or header.partition_leader_epoch != earlier[-1].epoch:

@@ -64,13 +64,13 @@ class _Judge:
         return first == last == run.epoch
 
     def is_checkpoint_old(self) -> bool:
-        """True if it lacks an epoch that has committed records. No ordinary truncation removes one."""
+        """Returns True if it lacks an epoch that has committed records. No ordinary truncation removes one."""
         if self.checkpoint is None or self.latest is None or self.latest.start_offset >= self.committed:
             return False
         return (self.checkpoint.latest_epoch or 0) < self.latest.epoch
 
     def is_confirmed_from(self, index: int) -> bool:
-        """True if the runs from this one on have the epoch that the folder's checkpoint knows as the latest."""
+        """Returns True if the runs from this one on have the epoch that the folder's checkpoint knows as the latest."""
         if self.latest is None or any(run.epoch != self.latest.epoch for run in self.runs[index:]):
             return False
         first = next(run for run in self.runs if run.epoch >= self.latest.epoch)
@@ -84,7 +84,7 @@ class _Judge:
         low = neighbours[0][0].epoch if neighbours[0] else 0
         high = neighbours[1][0].epoch if neighbours[1] else None
         said = None if self.checkpoint is None else self.checkpoint.epoch_for_offset(run.base_offset)
-        if said is not None and not all(self.agrees(each) for side in neighbours for each in side):
+        if said is not None and not all(self.agrees(neighbour) for side in neighbours for neighbour in side):
             said = None
         if run.epoch < low or (high is not None and low <= high < run.epoch):
             return said if said is not None else low if neighbours[0] or high is None else high
@@ -94,7 +94,7 @@ class _Judge:
             return run.epoch
         if high is None:
             return min(said, run.epoch)
-        return said if any(each.epoch == said for side in neighbours for each in side) else run.epoch
+        return said if any(neighbour.epoch == said for side in neighbours for neighbour in side) else run.epoch
 
 
 def decide_epochs(
@@ -105,9 +105,11 @@ def decide_epochs(
     committed: int = 0,
     damaged: Sequence[EpochRun] = (),
 ) -> EpochVerdict:
-    """`checkpoint` is None if it is missing, empty or torn. `latest` and `committed`, the end of the committed
-    records, are from the folder's checkpoint. A power cut may have hit the batches from `unsynced_from` on. The epochs
-    of `runs` are corrected in place. `damaged` is what the headers of damaged batches say.
+    """Decides which leader epochs are right, by comparing the batches with the checkpoint.
+
+    `checkpoint` is None if it is missing, empty or torn. `latest` and `committed`, the end of the committed records,
+    are from the folder's checkpoint. A power cut may have hit the batches from `unsynced_from` on. The epochs of `runs`
+    are corrected in place. `damaged` is what the headers of damaged batches say.
     """
     judge = _Judge(runs, checkpoint, latest, committed)
     if checkpoint is not None and all(map(judge.agrees, runs)):
@@ -155,7 +157,8 @@ def epochs_of(
     never have been committed, and a repair must not take it. But it may be the only intact copy too, so a leader
     truncates no follower to a damaged offset.
     """
-    cache, headers = EpochCache(), {each.after: each for each in damaged}
+    cache = EpochCache()
+    headers = {run.after: run for run in damaged}
     for index, run in enumerate(runs):
         after = min(run.after, runs[index - 1].end_offset) if index else run.after  # a segment may be missing
         while (header := headers.get(after)) is not None and header.end_offset <= run.base_offset:
@@ -163,7 +166,8 @@ def epochs_of(
                 break
             cache.assign(LeaderEpoch(header.epoch), Offset(after))
             after = header.end_offset
-        before, start = cache.latest_epoch, after
+        before = cache.latest_epoch
+        start = after
         if checkpoint is not None and after < run.base_offset:
             for entry in checkpoint.between(after, run.base_offset + 1):
                 if (before is None or before <= entry.epoch) and entry.epoch <= run.epoch:

@@ -55,9 +55,9 @@ class FileCheck:
         own = stored if stored is not None and self._is_own(stored) else None
         self.doubt = Doubt.NONE if own is None else own.doubt
         self.stored = None if own is None or own.generation == NO_GENERATION else own
-        found = (files.summary(segment.base_offset) for segment in segments)
-        self.summaries = {e.base_offset: e for e in found if isinstance(e, SegmentSummary) and self._is_own(e)}
-        versions = [each.version for each in (self.stored, *self.summaries.values()) if each is not None]
+        summaries = (files.summary(segment.base_offset) for segment in segments)
+        self.summaries = {e.base_offset: e for e in summaries if isinstance(e, SegmentSummary) and self._is_own(e)}
+        versions = [file.version for file in (self.stored, *self.summaries.values()) if file is not None]
         self._in_folder = max(versions, default=None)
         self.newest = max(filter(None, (self._in_folder, last_run.state_version)), default=None)
         """The highest version of the state that any file knows."""
@@ -69,9 +69,9 @@ class FileCheck:
         self.lost_end: str | None = None
         """The path of a wrong file that was at the end of the log."""
 
-    def _is_own(self, found: StoredState | SegmentSummary) -> bool:
+    def _is_own(self, file: StoredState | SegmentSummary) -> bool:
         name = self._storage.topic_partition
-        return found.partition == name.partition and found.topic_id in (self._topic_id, placeholder_id(name.topic))
+        return file.partition == name.partition and file.topic_id in (self._topic_id, placeholder_id(name.topic))
 
     def _is_current(self, summary: SegmentSummary) -> bool:
         return self.newest is not None and summary.generation == self.newest.generation
@@ -103,16 +103,18 @@ class FileCheck:
             state=self.state,
             is_compacted=self.gaps_end is not None,
             is_shorter=end_offset < max(self._last_run.recovery_point, self._last_run.committed or 0),
-            has_old_summary=any(each.generation < generation for each in self.summaries.values()),
+            has_old_summary=any(summary.generation < generation for summary in self.summaries.values()),
             has_overlap=self._has_overlap,
         )
 
     def sort_out(self, epochs: EpochCache | None) -> None:
         """Sets the wrong segments aside. `epochs` is the log's epoch checkpoint."""
-        found, before = list(self._segments), None
-        for segment, following in zip_longest(found, found[1:]):
+        segments = list(self._segments)
+        before = None
+        for segment, following in zip_longest(segments, segments[1:]):
             facts = self._facts(segment, following, before, epochs)
-            verdict, summary = decide(facts), self._files.summary(segment.base_offset)
+            verdict = decide(facts)
+            summary = self._files.summary(segment.base_offset)
             if verdict is Verdict.TRUST:
                 self._trusted.add(segment.base_offset)
             elif verdict is Verdict.CUT:
@@ -121,7 +123,7 @@ class FileCheck:
                     self._set_aside(segment, self._topic_id, kept)
             elif verdict is Verdict.SET_ASIDE:
                 self._set_aside(segment, summary.topic_id if isinstance(summary, SegmentSummary) else self._topic_id, 0)
-                if facts.summary is not Summary.CURRENT and segment is not found[0]:
+                if facts.summary is not Summary.CURRENT and segment is not segments[0]:
                     self._remove(segment)
             if verdict is not Verdict.SET_ASIDE:
                 self.lost_end = None
@@ -149,8 +151,13 @@ class FileCheck:
     def _facts(
         self, segment: Segment, following: Segment | None, before: SegmentSummary | None, epochs: EpochCache | None
     ) -> SegmentFacts:
-        """`before` is the summary of the previous segment, if that matches its file."""
-        base_offset, last_run, offsets = segment.base_offset, self._last_run, self._files.offsets
+        """Collects the facts about one segment.
+
+        `before` is the summary of the previous segment, if that matches its file.
+        """
+        base_offset = segment.base_offset
+        last_run = self._last_run
+        offsets = self._files.offsets
         summary = self._files.summary(base_offset)
         if not isinstance(summary, SegmentSummary):
             is_alone = base_offset not in offsets[INDEX_SUFFIX] and base_offset not in offsets[SNAPSHOT_SUFFIX]
@@ -193,7 +200,8 @@ class FileCheck:
         return Place.IMPOSSIBLE if is_wrong else Place.POSSIBLE
 
     def _set_aside(self, segment: Segment, topic_id: TopicId, kept: int) -> None:
-        base_offset, storage = segment.base_offset, self._storage
+        base_offset = segment.base_offset
+        storage = self._storage
         if base_offset in self._files.offsets[SNAPSHOT_SUFFIX]:  # it may have come with the file
             self._files.offsets[SNAPSHOT_SUFFIX].remove(base_offset)
             remove_if_present(storage.file_system, f"{storage.directory}/{file_name(base_offset, SNAPSHOT_SUFFIX)}")
@@ -202,7 +210,7 @@ class FileCheck:
         segment.size = kept
 
     def _remove(self, segment: Segment) -> None:
-        """The name of a foreign file says nothing about this log."""
+        """Removes a segment and its summary. The name of a foreign file says nothing about this log."""
         segment.remove()
         self._segments.remove(segment)
         if segment.base_offset in self._files.offsets[SUMMARY_SUFFIX]:

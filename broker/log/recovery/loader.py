@@ -198,7 +198,10 @@ class LogLoader:
 
     def load(self) -> LogParts:
         """Recovers the log, and returns its parts."""
-        segments, start, last_run, offsets = self._segments, self._start, self._last_run, self._files.offsets
+        segments = self._segments
+        start = self._start
+        last_run = self._last_run
+        offsets = self._files.offsets
         was_truncated = self._state.stored.truncation_pending
         if self._check.lost_end is not None:
             self._shorten(f"{self._check.lost_end} was not its own segment")
@@ -216,14 +219,14 @@ class LogLoader:
         rows = SegmentList(segments)
         self._aborted.find_markers = partial(self._snapshots.aborts_in, rows)
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
-        unread = (each for each in segments if each.base_offset not in self._scanned)
+        unread = (segment for segment in segments if segment.base_offset not in self._scanned)
         below = partial(epochs_below, self._runs, unread, self._check.gaps_end is not None)
         cache = self._epochs.settle(epochs, start, end, below, is_synced=is_synced)
         self._settle_state(end, cache)
-        found = tuple(each for scanned in self._scanned.values() for each in scanned.ranges)
-        ranges = [each for each in found if each.end_offset > max(each.first_offset, start)]
+        scanned_ranges = tuple(damaged for scanned in self._scanned.values() for damaged in scanned.ranges)
+        ranges = [damaged for damaged in scanned_ranges if damaged.end_offset > max(damaged.first_offset, start)]
         aborts_unknown = self._settle_aborts(rows, end)
-        producers, unknown_from = self._producers(rows, end, found)
+        producers, unknown_from = self._producers(rows, end, scanned_ranges)
         self._snapshots.keep_only({segment.base_offset for segment in segments})
         recovery_point = end if is_synced else min(last_run.recovery_point, end)
         if was_truncated or ranges:
@@ -242,13 +245,16 @@ class LogLoader:
             self._shortening,
             self._epochs.is_owed,
             epochs_unsynced=not is_synced and bool(self._epochs.on_disk),
-            damage=FoundDamage(found, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
+            damage=FoundDamage(scanned_ranges, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
         )
 
     # -- the state file
 
     def _open_state(self) -> LogState:
-        """A file that is lost or old counts as such until `_settle_state`, so a killed start finds the same again."""
+        """Opens the log's state.
+
+        A file that is lost or old counts as such until `_settle_state`, so a killed start finds the same again.
+        """
         check = self._check
         stored = check.stored or StoredState(self._place.topic_id, self._name.partition, generation=self._now_ms)
         if check.state is not State.CURRENT:
@@ -262,7 +268,8 @@ class LogLoader:
         return state
 
     def _settle_state(self, end: Offset, epochs: EpochCache) -> None:
-        check, state = self._check, self._state
+        check = self._check
+        state = self._state
         verdict = decide(check.log_facts(end))
         stored = state.stored._replace(topic_id=self._place.topic_id, doubt=check.doubt)
         if verdict is not Verdict.TRUST and check.state is not State.CURRENT and check.gaps_end is not None:
@@ -298,7 +305,9 @@ class LogLoader:
 
     def _find_start(self) -> Offset:
         """Returns the log start. If the first segments are missing, an empty one takes their place."""
-        segments, last_run, state = self._segments, self._last_run, self._state
+        segments = self._segments
+        last_run = self._last_run
+        state = self._state
         marked = state.stored.log_start_offset
         # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the directory's checkpoint.
         by_epochs = max((entry.start_offset for entry in self._epochs.on_disk[:1]), default=0)
@@ -313,7 +322,8 @@ class LogLoader:
         known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.moved_below)
         if not segments:
             segments.append(self._new_segment(known))
-        first, start = segments[0].base_offset, max(known, by_epochs, last_run.deleted_below)
+        first = segments[0].base_offset
+        start = max(known, by_epochs, last_run.deleted_below)
         if start < first and has_witness:
             # A full disk may have its segments deleted although the state file could not be written.
             is_deleted = any(start <= base < first for base in self._files.offsets[LOG_SUFFIX + DELETED_SUFFIX])
@@ -338,7 +348,8 @@ class LogLoader:
 
     def _recover(self) -> EpochVerdict:
         """Goes through the segments, cuts the log where it ends, and returns what its epochs are."""
-        segments, tail = self._segments, None
+        segments = self._segments
+        tail = None
         for index, segment in enumerate(segments):
             following = segments[index + 1].base_offset if segment is not segments[-1] else None
             if self._use_summary(segment, following):
@@ -347,21 +358,24 @@ class LogLoader:
                 following = segment.summary.end_offset
             elif following is None and self._last_run.clean and DAMAGE_FILE in self._files.names and segment.size:
                 following = self._end_of_damaged(segment)
-            found = self._recovery.recover(segment, following)
+            scanned = self._recovery.recover(segment, following)
             segment.remove_summary(even_if_unknown=segment.base_offset in self._files.offsets[SUMMARY_SUFFIX])
-            self._scanned[segment.base_offset] = found
-            self._end_offset = max([found.end_offset, *(each.end_offset for each in found.ranges)])
-            tail = next((each for each in found.ranges if self._ends_log(each)), None)
-            self._runs += [run for run in found.runs if tail is None or run.position < tail.position]
+            self._scanned[segment.base_offset] = scanned
+            self._end_offset = max([scanned.end_offset, *(damaged.end_offset for damaged in scanned.ranges)])
+            tail = next((damaged for damaged in scanned.ranges if self._ends_log(damaged)), None)
+            self._runs += [run for run in scanned.runs if tail is None or run.position < tail.position]
             if tail is not None:
                 break
         tail = self._hole_at_end(tail) or tail
-        latest, committed = self._last_run.latest_epoch, self._last_run.committed or 0
-        damaged = [run for found in self._scanned.values() for run in found.damaged_runs]
+        latest = self._last_run.latest_epoch
+        committed = self._last_run.committed or 0
+        damaged = [run for scanned in self._scanned.values() for run in scanned.damaged_runs]
         epochs = decide_epochs(self._runs, self._epochs.cache, latest, self._unsynced_from, committed, damaged)
         if (run := epochs.cut) is not None:
-            intact_to = max([self._start, *(each.end_offset for each in self._runs[: self._runs.index(run)])])
-            tail = next((each for each in self._damage_after(intact_to) if each.end_offset <= run.base_offset), None)
+            intact_to = max([self._start, *(earlier.end_offset for earlier in self._runs[: self._runs.index(run)])])
+            tail = next(
+                (damaged for damaged in self._damage_after(intact_to) if damaged.end_offset <= run.base_offset), None
+            )
         if run is not None and tail is None:
             self._cut(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
         elif tail is not None:
@@ -376,7 +390,10 @@ class LogLoader:
         return epochs
 
     def _end_of_damaged(self, segment: Segment) -> int | None:
-        """A last segment with known damage has no summary. If that damage is at its end, the clean stop tells where."""
+        """Returns where the last segment ends if its end is damaged.
+
+        A last segment with known damage has no summary. If that damage is at its end, the clean stop tells where.
+        """
         *_, last = self._recovery.scan_of(segment, None).run()
         end_offset = self._last_run.recovery_point
         return end_offset if isinstance(last, DamagedRange) and last.first_offset < end_offset else None
@@ -420,20 +437,24 @@ class LogLoader:
         end_offset = self._end_offset if tail is None else tail.first_offset
         if end_offset <= intact_to:
             return None
-        latest, last = self._last_run.latest_epoch, max((each.epoch for each in self._epochs.on_disk), default=None)
+        latest = self._last_run.latest_epoch
+        last = max((entry.epoch for entry in self._epochs.on_disk), default=None)
         has_epochs = last is not None and (latest is None or latest.start_offset >= end_offset or latest.epoch <= last)
-        summarized = (each.end_offset for each in self._check.summaries.values())
+        summarized = (summary.end_offset for summary in self._check.summaries.values())
         is_known = has_epochs and end_offset <= max([self._last_run.recovery_point, *summarized])
         holes = self._damage_after(intact_to)
-        return next((each for each in holes if self._ends_log(each, is_last=True, is_end_known=is_known)), None)
+        return next((hole for hole in holes if self._ends_log(hole, is_last=True, is_end_known=is_known)), None)
 
     def _damage_after(self, offset: int) -> Iterator[DamagedRange]:
-        return (each for found in self._scanned.values() for each in found.ranges if each.end_offset > offset)
+        return (
+            damaged for scanned in self._scanned.values() for damaged in scanned.ranges if damaged.end_offset > offset
+        )
 
     def _ends_log(self, damage: DamagedRange, *, is_last: bool = False, is_end_known: bool = True) -> bool:
-        """True if the log must be cut at this damage."""
-        segment = next(each for each in self._segments if each.base_offset == damage.segment)
-        offsets, committed = range(damage.first_offset, damage.end_offset), self._last_run.committed
+        """Returns True if the log must be cut at this damage."""
+        segment = next(segment for segment in self._segments if segment.base_offset == damage.segment)
+        offsets = range(damage.first_offset, damage.end_offset)
+        committed = self._last_run.committed
         is_unsynced = self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
         if offsets and damage.end_offset <= self._start:
             is_unsynced = False  # a power cut may bring back some of the segments that retention has deleted
@@ -458,7 +479,7 @@ class LogLoader:
 
     def _restamp(self, run: EpochRun) -> None:
         """Corrects the leader epoch of one batch. Its CRC has shown that the rest is right."""
-        segment = next(each for each in self._segments if each.base_offset == run.segment)
+        segment = next(segment for segment in self._segments if segment.base_offset == run.segment)
         write_all(self._file_system, segment.descriptor(), _EPOCH.pack(run.epoch), run.position + _EPOCH_AT)
         self._file_system.sync(segment.descriptor())
         damage = f"{segment.path} had a wrong leader epoch in the batch at offset {run.base_offset}"
@@ -469,14 +490,14 @@ class LogLoader:
 
     def _cut(self, base_offset: int, position: int, end_offset: int, reason: str) -> None:
         """Ends the log at this position of the segment with this base offset."""
-        index = next(index for index, each in enumerate(self._segments) if each.base_offset == base_offset)
+        index = next(index for index, segment in enumerate(self._segments) if segment.base_offset == base_offset)
         segment, *dropped = self._segments[index:]
-        found = self._scanned[base_offset]
+        scanned = self._scanned[base_offset]
         logger.warning(
             "log_cut_by_recovery partition=%s path=%s size=%d segments_dropped=%d reason=%s",
             *(self._name, segment.path, position, len(dropped), reason),
         )
-        is_torn = found.end_offset <= end_offset and not any(each.size for each in dropped)
+        is_torn = scanned.end_offset <= end_offset and not any(later.size for later in dropped)
         is_torn = is_torn and self._is_torn(segment, position)
         if not is_torn and self._set_aside is not None:
             reached = max(self._end_offset, self._segments[-1].base_offset)
@@ -486,12 +507,12 @@ class LogLoader:
         del self._segments[index + 1 :]
         if position < segment.size:
             self._cut_back(segment, position, end_offset)
-        found.ranges = [each for each in found.ranges if each.first_offset < end_offset]
-        found.aborts = [each for each in found.aborts if each.offset < end_offset]
+        scanned.ranges = [damaged for damaged in scanned.ranges if damaged.first_offset < end_offset]
+        scanned.aborts = [marker for marker in scanned.aborts if marker.offset < end_offset]
         self._end_offset = end_offset
 
     def _is_torn(self, segment: Segment, position: int) -> bool:
-        """True if the rest is the beginning of a half-written batch, or one that never reached the disk."""
+        """Returns True if the rest is the beginning of a half-written batch, or one that never reached the disk."""
         rest = self._recovery.scan_of(segment, None).read(position, HEADER_SIZE)
         if len(rest) < HEADER_SIZE or (not any(rest) and self._unsynced_from is not None):
             return True
@@ -535,12 +556,12 @@ class LogLoader:
         unknown: list[int] = []
         ends = dict(zip((segment.base_offset for segment in rows), rows.ends(end), strict=True))
         self._aborted.discard_unloaded(self._files.offsets[TRANSACTION_INDEX_SUFFIX])
-        for base_offset, found in self._scanned.items():
+        for base_offset, scanned in self._scanned.items():
             if base_offset in self._aborts_loaded:
                 continue
-            self._aborted.add_all(base_offset, found.aborts)
-            if found.aborts_unknown_from is not None and found.aborts_unknown_from < ends[base_offset]:
-                unknown += (found.aborts_unknown_from, ends[base_offset])
+            self._aborted.add_all(base_offset, scanned.aborts)
+            if scanned.aborts_unknown_from is not None and scanned.aborts_unknown_from < ends[base_offset]:
+                unknown += (scanned.aborts_unknown_from, ends[base_offset])
         self._aborted.truncate_to(end)
         return (min(unknown), max(unknown)) if unknown else None
 

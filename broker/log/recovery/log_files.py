@@ -45,7 +45,10 @@ _COMPANION_SUFFIXES: Final = frozenset((*INDEX_SUFFIXES, SUMMARY_SUFFIX))
 
 @lru_cache(maxsize=16)  # a start asks for each log, topic by topic
 def placeholder_id(topic: str) -> TopicId:
-    """The id of a log whose own is lost. It never changes, so it is recognized in the files that it gets into."""
+    """Returns the id of a log whose own is lost.
+
+    It never changes, so it is recognized in the files that it gets into.
+    """
     return uuid5(NAMESPACE_OID, f"lost id of {topic}")
 
 
@@ -81,8 +84,8 @@ class LogFiles:
 
     def summaries(self) -> Iterator[SegmentSummary]:
         """Yields the intact summaries, beginning with the newest."""
-        found = map(self.summary, reversed(self.offsets[SUMMARY_SUFFIX]))
-        return (each for each in found if isinstance(each, SegmentSummary))
+        summaries = map(self.summary, reversed(self.offsets[SUMMARY_SUFFIX]))
+        return (summary for summary in summaries if isinstance(summary, SegmentSummary))
 
     @cached_property
     def written_id(self) -> TopicId | None:
@@ -93,21 +96,24 @@ class LogFiles:
 
     def elect_topic_id(self, checkpointed: TopicId | None) -> TopicId | None:
         """Returns the id that most files name; None if none does. In a tie, a checksum in the folder counts first."""
-        state, summary, placeholder = self.state.stored, next(self.summaries(), None), placeholder_id(self._name.topic)
+        state = self.state.stored
+        summary = next(self.summaries(), None)
+        placeholder = placeholder_id(self._name.topic)
         named = (state and state.topic_id, summary and summary.topic_id, self.written_id, checkpointed)
-        votes = [each for each in named if each and each != placeholder]
+        votes = [topic_id for topic_id in named if topic_id and topic_id != placeholder]
         self.is_id_presumed = votes == [checkpointed] and PARTITION_METADATA not in self.names and self.holds_data()
         return max(votes, key=votes.count, default=None)
 
     def partition(self) -> int:
         """Returns the partition whose log this is. One file that agrees with the folder's name is enough."""
-        state, own = self.state.stored, self._name.partition
-        if state is None or state.partition == own or any(each.partition == own for each in self.summaries()):
+        state = self.state.stored
+        own = self._name.partition
+        if state is None or state.partition == own or any(summary.partition == own for summary in self.summaries()):
             return own
         return state.partition
 
     def holds_data(self) -> bool:
-        """True if any segment is not empty."""
+        """Returns True if any segment is not empty."""
         paths = (f"{self._directory}/{name}" for name in self.names if name.endswith(LOG_SUFFIX))
         return any(status is not None and status.size for status in map(self._file_system.status, paths))
 

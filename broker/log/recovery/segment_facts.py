@@ -33,11 +33,12 @@ _SIZE_MAX: Final = 2**31
 
 
 def has_other_first_batch(segment: Segment, known: bytes) -> bool:
-    """True if the file begins with an intact batch, and `known` is the header of another one."""
+    """Returns True if the file begins with an intact batch, and `known` is the header of another one."""
     data = segment.pread_if_possible(0, HEADER_SIZE) if len(known) == HEADER_SIZE else known
     if data == known or len(data) < HEADER_SIZE:
         return False
-    header, crc = parse_header(data), parse_header(known).crc
+    header = parse_header(data)
+    crc = parse_header(known).crc
     if header.magic != MAGIC_V2 or not crc or is_same_crc(header.crc, crc):  # `known` may have had a flipped bit
         return False
     scan = SegmentScan(segment.pread, _SIZE_MAX, base_offset=header.base_offset, end_offset=None, gaps=False)
@@ -45,7 +46,7 @@ def has_other_first_batch(segment: Segment, known: bytes) -> bool:
 
 
 def has_other_last_batch(segment: Segment, summary: SegmentSummary) -> bool:
-    """True if a file of the summary's size does not end with the summary's last batch."""
+    """Returns True if a file of the summary's size does not end with the summary's last batch."""
     position = max(summary.size - parse_header(summary.last_batch).size_bytes, 0)
     return segment.pread_if_possible(position, HEADER_SIZE) != summary.last_batch
 
@@ -91,9 +92,10 @@ def confirmed_bytes(storage: LogStorage, segment: Segment, size: int, summary: S
 
 def set_file_aside(storage: LogStorage, segment: Segment, topic_id: TopicId, kept: int = 0) -> None:
     """Moves the file into a folder like those of `folder/set_aside.py`, and leaves one with its first `kept` bytes."""
-    file_system, parent = storage.file_system, storage.directory.rpartition("/")[0]
-    found = f"{segment.path} {file_system.file_id(segment.path)} {file_system.status(segment.path)}"
-    folder = f"{parent}/{stray_name(storage.topic_partition, hashlib.sha256(found.encode()).hexdigest()[:32])}"
+    file_system = storage.file_system
+    parent = storage.directory.rpartition("/")[0]
+    file_identity = f"{segment.path} {file_system.file_id(segment.path)} {file_system.status(segment.path)}"
+    folder = f"{parent}/{stray_name(storage.topic_partition, hashlib.sha256(file_identity.encode()).hexdigest()[:32])}"
     if not file_system.is_folder(folder):
         file_system.make_folder(folder)
     write_topic_id(file_system, folder, topic_id)
@@ -106,15 +108,18 @@ def set_file_aside(storage: LogStorage, segment: Segment, topic_id: TopicId, kep
         file_system.replace(segment.path, target)
         file_system.close(file_system.open(segment.path, create=True))
     segment.remove_summary(even_if_unknown=True)
-    for each in (folder, parent, storage.directory):
-        file_system.sync_folder(each)
+    for changed_folder in (folder, parent, storage.directory):
+        file_system.sync_folder(changed_folder)
     logger.error(
         "wrong_segment_set_aside partition=%s path=%s folder=%s", storage.topic_partition, segment.path, folder
     )
 
 
 def _lowest_offset(storage: LogStorage, segment: Segment) -> int:
-    """The file under the segment's name may begin earlier, and an export leaves out batches below a file's name."""
+    """Returns the offset by which a file that is set aside must be named.
+
+    The file under the segment's name may begin earlier, and an export leaves out batches below a file's name.
+    """
     descriptor = storage.file_system.open(segment.path, read_only=True)
     try:
         data = b""
@@ -138,7 +143,7 @@ def _move_tail(storage: LogStorage, segment: Segment, position: int, target: str
     finally:
         file_system.close(descriptor)
     folder = target.rpartition("/")[0]
-    for each in (folder, folder.rpartition("/")[0]):
-        file_system.sync_folder(each)
+    for changed_folder in (folder, folder.rpartition("/")[0]):
+        file_system.sync_folder(changed_folder)
     file_system.truncate(segment.descriptor(), position)
     file_system.sync(segment.descriptor())

@@ -33,17 +33,22 @@ class ScannedSegment:
 
 
 def was_compacted(segment: Segment, end_offset: int | None) -> bool:
-    """True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the segment's
-    bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were discarded.
+    """Returns True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the
+    segment's bounds, are on both sides of the batch after it.
+
+    An empty batch may stand for offsets that were discarded.
     """
-    expected, follows_gap = segment.base_offset, False
-    for each in SegmentScan(segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True).run():
-        if isinstance(each, DamagedRange):
-            expected, follows_gap = each.end_offset, False
-        elif follows_gap or (each.header.record_count and lacks_records(each.header)):
+    expected = segment.base_offset
+    follows_gap = False
+    for part in SegmentScan(segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True).run():
+        if isinstance(part, DamagedRange):
+            expected = part.end_offset
+            follows_gap = False
+        elif follows_gap or (part.header.record_count and lacks_records(part.header)):
             return True
         else:
-            expected, follows_gap = each.header.next_offset, each.header.base_offset > expected
+            follows_gap = part.header.base_offset > expected
+            expected = part.header.next_offset
     return follows_gap and expected == end_offset
 
 
@@ -60,13 +65,16 @@ class SegmentRecovery:
         log_start_offset: int,
         unsynced_from: int | None,
     ) -> None:
-        """No gap reaches past `gaps_end`; None if there are none. A power cut may have hit the batches and snapshots
-        from `unsynced_from` on.
+        """Prepares the recovery of a log's segments.
+
+        No gap reaches past `gaps_end`; None if there are none. A power cut may have hit the batches and snapshots from
+        `unsynced_from` on.
         """
         self._segments = segments
         self._snapshots = snapshots
         self._checkpoint = checkpoint or EpochCache()
-        self._gaps, self._gaps_end = gaps_end is not None, gaps_end
+        self._gaps = gaps_end is not None
+        self._gaps_end = gaps_end
         self._log_start_offset = log_start_offset
         self._unsynced_from = _NEVER if unsynced_from is None else unsynced_from
         # Only for aborted transactions, so other batches may be left out. None until there is a transaction.
@@ -87,55 +95,58 @@ class SegmentRecovery:
 
     def recover(self, segment: Segment, end_offset: int | None) -> ScannedSegment:
         """Reads a segment, and rebuilds its indexes in memory. Its file stays as it is."""
-        found, size = ScannedSegment(segment.base_offset), segment.size
+        scanned = ScannedSegment(segment.base_offset)
+        size = segment.size
         states: ProducerStates | None = None
-        run, run_limit = EpochRun(-1, 0, 0, 0), -1
+        run = EpochRun(-1, 0, 0, 0)
+        run_limit = -1
         scan = self.scan_of(segment, end_offset)
         segment.start_indexes()
-        for each in scan.run():
-            if isinstance(each, DamagedRange):
-                found.ranges.append(each)
-                found.damaged_runs += [
+        for part in scan.run():
+            if isinstance(part, DamagedRange):
+                scanned.ranges.append(part)
+                scanned.damaged_runs += [
                     EpochRun(left.partition_leader_epoch, left.base_offset, left.base_offset, left.next_offset)
-                    for left in scan.headers_in(each)
+                    for left in scan.headers_in(part)
                 ]
                 run_limit = -1
                 segment.index_next_batch()
                 continue
-            position, header = each
+            position, header = part
             last_offset = header.last_offset
             if header.partition_leader_epoch != run.epoch or last_offset >= run_limit:
-                epoch, base_offset = header.partition_leader_epoch, header.base_offset
-                run = EpochRun(epoch, found.end_offset, base_offset, 0, segment.base_offset, position)
+                epoch = header.partition_leader_epoch
+                base_offset = header.base_offset
+                run = EpochRun(epoch, scanned.end_offset, base_offset, 0, segment.base_offset, position)
                 run_limit = self._next_boundary(base_offset)
-                found.runs.append(run)
+                scanned.runs.append(run)
             run.batches += 1
-            run.end_offset = found.end_offset = last_offset + 1
+            run.end_offset = scanned.end_offset = last_offset + 1
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
                 states = self._states_before(segment) if states is None else states
                 if (aborted := replay_batch(states, scan.read, position, header)) is not None:
-                    found.aborts.append(aborted)
+                    scanned.aborts.append(aborted)
         segment.size = size  # `note` moves it
-        self._settle_aborts(segment, found, states, end_offset)
-        return found
+        self._settle_aborts(segment, scanned, states, end_offset)
+        return scanned
 
     def _next_boundary(self, offset: int) -> int:
-        """The next offset from which the batches are judged in another way."""
+        """Returns the next offset from which the batches are judged in another way."""
         following = self._checkpoint.span_at(offset)[1]
         unsynced = self._unsynced_from if self._unsynced_from > offset else _NEVER
         return min(_NEVER if following is None else following, unsynced)
 
     def _settle_aborts(
-        self, segment: Segment, found: ScannedSegment, states: ProducerStates | None, end_offset: int | None
+        self, segment: Segment, scanned: ScannedSegment, states: ProducerStates | None, end_offset: int | None
     ) -> None:
-        hidden = [each for each in found.ranges if self._hides_records(each)]
+        hidden = [damaged for damaged in scanned.ranges if self._hides_records(damaged)]
         if states is not None and self._has_missed:
-            found.aborts_unknown_from = segment.base_offset
+            scanned.aborts_unknown_from = segment.base_offset
         elif hidden:
-            found.aborts_unknown_from = hidden[0].first_offset
+            scanned.aborts_unknown_from = hidden[0].first_offset
         if states is not None:
-            states.end_offset = found.end_offset if end_offset is None else end_offset
+            states.end_offset = scanned.end_offset if end_offset is None else end_offset
             self._has_missed = self._has_missed or bool(hidden)
         elif not hidden:
             self._without_transactions.add(segment.base_offset)
@@ -173,16 +184,16 @@ class SegmentRecovery:
         """Records the batches of a segment that `states` lacks. Yields where damage hides some of them."""
         begin = expected = states.end_offset
         scan = self.scan_of(segment, end_offset)
-        for each in scan.run():
-            if not isinstance(each, IntactBatch):
-                if each.end_offset > begin and self._hides_records(each):
-                    yield max(each.first_offset, begin)
-            elif each.header.base_offset >= begin:
-                if each.header.base_offset != expected or lacks_records(each.header):
+        for part in scan.run():
+            if not isinstance(part, IntactBatch):
+                if part.end_offset > begin and self._hides_records(part):
+                    yield max(part.first_offset, begin)
+            elif part.header.base_offset >= begin:
+                if part.header.base_offset != expected or lacks_records(part.header):
                     states.batch_missing()
-                if each.header.producer_id >= 0:
-                    replay_batch(states, scan.read, *each)
-                expected = each.header.next_offset
+                if part.header.producer_id >= 0:
+                    replay_batch(states, scan.read, *part)
+                expected = part.header.next_offset
         if expected != end_offset:
             states.batch_missing()
         states.end_offset = end_offset

@@ -104,5 +104,5 @@ def trim_run(
 
 
 def lacks_records(header: RecordBatchHeader) -> bool:
-    """True if compaction removed records of this batch."""
+    """Returns True if compaction removed records of this batch."""
     return header.record_count <= header.last_offset_delta

@@ -25,7 +25,7 @@ before neither of them, or None."""
 def first_record_at(
     header: RecordBatchHeader, read_batch: Callable[[], bytes], timestamp_ms: int, offset_min: int
 ) -> TimedOffset | None:
-    """A `FindFirst` that blocks until it is done.
+    """Finds the first record at or after a time. This `FindFirst` blocks until it is done.
 
     :raises CorruptRecordError, UnsupportedCompressionTypeError: the records cannot be read, though the batch passed its
         CRC.
@@ -35,7 +35,7 @@ def first_record_at(
     if from_header is not None:
         return from_header
     steps = search(header, records_of(read_batch(), header), timestamp_ms, offset_min)
-    return next((found for found in steps if found is not None), None)
+    return next((timed_offset for timed_offset in steps if timed_offset is not None), None)
 
 
 def search_header(header: RecordBatchHeader, timestamp_ms: int, offset_min: int) -> TimedOffset | None:

@@ -27,14 +27,18 @@ def _byte_before(register: int) -> int:
 _BACKWARDS: Final = [_byte_before(top << 24) for top in range(256)]
 
 
-def is_same_crc(found: int, noted: int) -> bool:
-    """True if both can be the CRC of one batch. A bit may have been flipped when it was noted, and repaired since."""
-    return (found ^ noted).bit_count() <= 1
+def is_same_crc(actual: int, noted: int) -> bool:
+    """Returns True if both can be the CRC of one batch.
+
+    A bit may have been flipped when it was noted, and repaired since.
+    """
+    return (actual ^ noted).bit_count() <= 1
 
 
 def has_flipped_bit(batch: bytes, offsets: range | None = None) -> bool:
-    """True if these bytes are one intact batch, but for a field outside its CRC or for one bit under it. `offsets` are
-    those that it must have, if they are known.
+    """Returns True if these bytes are one intact batch, but for a field outside its CRC or for one bit under it.
+
+    `offsets` are those that it must have, if they are known.
     """
     if len(batch) < HEADER_SIZE:
         return False

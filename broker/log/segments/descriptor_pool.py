@@ -85,7 +85,7 @@ class DescriptorPool:
         return work()
 
     def check_descriptors(self, file_system: FileSystem, path: str) -> None:
-        """Call this before a change that must not stop half-way. `path` is any existing file.
+        """Checks that descriptors are left for a change that must not stop half-way. `path` is any existing file.
 
         :raises OSError: too few descriptors are left.
         """

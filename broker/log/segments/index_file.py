@@ -108,7 +108,8 @@ class IndexFile:
             raise CorruptFileError(f"{self.path} is missing")
         if status.size != size:
             raise CorruptFileError(f"{self.path} holds {status.size} bytes, not {size}")
-        self._written, self._checksum = size, checksum
+        self._written = size
+        self._checksum = checksum
 
     def fingerprint(self) -> tuple[int, int]:
         """Returns size and checksum of a file with all entries.
@@ -165,7 +166,8 @@ class IndexFile:
             write_all(self._file_system, descriptor, bytes(entries[written:]), written)
         finally:
             self._file_system.close(descriptor)
-        self._written, self._checksum = len(entries), crc32c(entries)
+        self._written = len(entries)
+        self._checksum = crc32c(entries)
 
     def empty_half_written(self) -> None:
         """Empties a file that `write_out` wrote only in part: the next start detects an empty index, but not a short
@@ -197,7 +199,8 @@ class IndexFile:
         del self.loaded[size:]
         if self._written > size:
             self._cut_file(size)
-            self._written, self._checksum = size, crc32c(self.loaded)
+            self._written = size
+            self._checksum = crc32c(self.loaded)
 
     def _cut_file(self, size: int) -> None:
         descriptor = self._file_system.open(self.path, create=True)  # if it was deleted, its checksum shows that

@@ -37,7 +37,8 @@ class OffsetIndex(IndexFile):
 
     def between(self, position: int, end_position: int) -> dict[int, int]:
         """Returns the last offsets by position, of the entries from `position` up to `end_position`."""
-        entries, size = self.loaded, self.entry.size
+        entries = self.loaded
+        size = self.entry.size
         low, high = 0, len(entries) // size
         while low < high:
             middle = (low + high) // 2
@@ -45,13 +46,13 @@ class OffsetIndex(IndexFile):
                 low = middle + 1
             else:
                 high = middle
-        found: dict[int, int] = {}
+        in_range: dict[int, int] = {}
         for at in range(low * size, len(entries), size):
             relative, indexed = self.entry.unpack_from(entries, at)
             if indexed >= end_position:
                 break
-            found[indexed] = self.base_offset + relative
-        return found
+            in_range[indexed] = self.base_offset + relative
+        return in_range
 
     def last(self) -> tuple[int, int] | None:
         """Returns the last entry: (last offset of the batch, its position)."""
@@ -64,7 +65,8 @@ class OffsetIndex(IndexFile):
 
     def _slot(self, offset: int) -> int:
         """Returns the position of the last entry up to `offset`, or -1."""
-        entries, size = self.loaded, self.entry.size
+        entries = self.loaded
+        size = self.entry.size
         relative = offset - self.base_offset
         low, high = 0, len(entries) // size
         while low < high:

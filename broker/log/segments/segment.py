@@ -48,14 +48,16 @@ def scan_batches(pread: Callable[[int, int], bytes], size: int, position: int = 
     """Yields the unchecked batches of a file of `size` bytes from `position` on, as (buffer, position in it). A batch
     is complete if it is complete in the file. `pread` takes position and size.
     """
-    data, data_position = b"", position
+    data = b""
+    data_position = position
     while position < size:
         at = position - data_position
         need = min(HEADER_SIZE, size - position)
         if len(data) - at >= HEADER_SIZE:
             need = min(max(parse_header(data, at).size_bytes, HEADER_SIZE), size - position)
         if len(data) - at < need:
-            data, data_position = pread(position, max(need, min(_SCAN_BYTES, size - position))), position
+            data = pread(position, max(need, min(_SCAN_BYTES, size - position)))
+            data_position = position
             if len(data) < need:
                 return
             continue
@@ -104,13 +106,17 @@ class Segment:
         *,
         suffix: str = "",
     ) -> None:
-        """`suffix` is added to the names of the three files while they are not part of the log."""
+        """Creates the object for a segment.
+
+        `suffix` is added to the names of the three files while they are not part of the log.
+        """
         self._file_system = file_system
         self._pool = pool
         self.base_offset = base_offset
         self._folder = folder
         self.path = self._path(LOG_SUFFIX + suffix)
-        index_path, time_index_path = self._path(INDEX_SUFFIX + suffix), self._path(TIME_INDEX_SUFFIX + suffix)
+        index_path = self._path(INDEX_SUFFIX + suffix)
+        time_index_path = self._path(TIME_INDEX_SUFFIX + suffix)
         self.offset_index = OffsetIndex(file_system, index_path, base_offset, config.segment_index_bytes)
         self.time_index = TimeIndex(file_system, time_index_path, base_offset, config.segment_index_bytes)
         self.size = 0
@@ -136,7 +142,8 @@ class Segment:
         self.drop_file()
         self._folder = directory
         self.path = self._path(LOG_SUFFIX)
-        self.offset_index.path, self.time_index.path = self._path(INDEX_SUFFIX), self._path(TIME_INDEX_SUFFIX)
+        self.offset_index.path = self._path(INDEX_SUFFIX)
+        self.time_index.path = self._path(TIME_INDEX_SUFFIX)
 
     def _path(self, suffix: str) -> str:
         return f"{self._folder}/{file_name(self.base_offset, suffix)}"
@@ -147,7 +154,7 @@ class Segment:
         return self._path(SUMMARY_SUFFIX)
 
     def remove_summary(self, *, even_if_unknown: bool = False) -> None:
-        """Call this before its batches change.
+        """Removes the segment's summary. Call this before its batches change.
 
         :raises OSError: the disk failed.
         """
@@ -181,11 +188,11 @@ class Segment:
         return self._descriptor >= 0
 
     def has_lost_name(self) -> bool:
-        """True if its open file was deleted or replaced, so that a restart would not find what is read now."""
+        """Returns True if its open file was deleted or replaced, so that a restart would not find what is read now."""
         return self._descriptor >= 0 and not self._file_system.is_same_file(self._descriptor, self.path)
 
     def drop_file(self) -> None:
-        """Like `close_file`, but the next call opens the path again even while the old file is pinned."""
+        """Closes the file like `close_file`, but the next call reopens the path even while the old file is pinned."""
         if self._pins and self._descriptor >= 0:
             self._pool.closed(self)
             self._dropped += (self._descriptor,)
@@ -234,7 +241,7 @@ class Segment:
     def must_roll(
         self, size: int, max_timestamp: int, last_offset: int, now_ms: int, config: LogConfig, *, pending: int = 0
     ) -> bool:
-        """True if a batch needs a new segment, because this one is full, too old, or too far below its offsets.
+        """Returns True if a batch needs a new segment, because this one is full, too old, or too far below its offsets.
 
         `pending` is the number of bytes that will be appended before it.
         """
@@ -266,7 +273,7 @@ class Segment:
         return self._first_timestamp
 
     def forget_first_timestamp(self) -> None:
-        """Call this when batches were written over damaged ones."""
+        """Forgets the cached first timestamp, after batches were written over damaged ones."""
         self._first_timestamp = None
 
     def append(self, data: Buffer, size: int) -> None:
@@ -326,8 +333,10 @@ class Segment:
         self.time_index.write_out()
 
     def maybe_write_indexes(self, *, final: bool) -> None:
-        """Like `write_indexes`, but a full disk is no error. An index without space stays in memory, and the next start
-        rebuilds it. The same goes for an index whose file was damaged.
+        """Writes the indexes like `write_indexes`, but a full disk is no error.
+
+        An index without space stays in memory, and the next start rebuilds it. The same goes for an index whose file
+        was damaged.
         """
         try:
             self.write_indexes(final=final)
@@ -375,7 +384,7 @@ class Segment:
         return self._file_system.pread(self.descriptor(), size, position)
 
     def pread_if_possible(self, position: int, size: int) -> bytes:
-        """Like `pread`, but returns nothing if the data is gone."""
+        """Reads like `pread`, but returns nothing if the data is gone."""
         try:
             return self.pread(position, size)
         except OSError as error:
@@ -402,11 +411,13 @@ class Segment:
         yield from self._headers(position, size)
 
     def _headers(self, position: int, size: int) -> Iterator[tuple[int, RecordBatchHeader]]:
-        data, data_position = b"", position
+        data = b""
+        data_position = position
         while size - position >= HEADER_SIZE:
             if position - data_position + HEADER_SIZE > len(data):
                 ahead_bytes = _SCAN_BYTES if data else _FIRST_SCAN_BYTES
-                data, data_position = self.pread(position, min(ahead_bytes, size - position)), position
+                data = self.pread(position, min(ahead_bytes, size - position))
+                data_position = position
                 if len(data) < HEADER_SIZE:
                     return
             header = parse_header(data, position - data_position)
@@ -430,7 +441,7 @@ class Segment:
             data = self.pread_if_possible(position, HEADER_SIZE)
             if len(data) == HEADER_SIZE and (header := parse_header(data)).last_offset == indexed_last:
                 scan = SegmentScan(self.pread, self.size, base_offset=self.base_offset, end_offset=None, gaps=False)
-                is_known = any(each.position <= position < each.end_position for each in self.damage)
+                is_known = any(damaged.position <= position < damaged.end_position for damaged in self.damage)
                 if not is_known and scan.is_intact(position, header.base_offset):
                     return position, header.base_offset
             step = max(2 * step, offset - indexed_last + 1)
@@ -451,7 +462,7 @@ class Segment:
             return None
 
     def is_indexed(self, records: bytes, position: int) -> bool:
-        """True if both indexes are right for these batches, which lie at `position`."""
+        """Returns True if both indexes are right for these batches, which lie at `position`."""
         try:
             indexed = self.offset_index.between(position, position + len(records))
             for at, header in batches(records):
@@ -490,7 +501,9 @@ class Segment:
         expected = self.base_offset
         for damaged in self.damage:
             if damaged.end_offset <= offset and damaged.end_position >= position:
-                indexed_last, position, expected = None, damaged.end_position, damaged.end_offset
+                indexed_last = None
+                position = damaged.end_position
+                expected = damaged.end_offset
         for at, header in self.headers(position):
             if indexed_last is not None:
                 if header.last_offset != indexed_last or header.magic != 2:
@@ -529,7 +542,7 @@ class Segment:
             self._file_system.close(self._file_system.open(self.path, create=True))
         self._file_system.truncate(self.descriptor(), position)
         self.size = position
-        self.damage = tuple(each for each in self.damage if each.first_offset < end_offset)
+        self.damage = tuple(damaged for damaged in self.damage if damaged.first_offset < end_offset)
         self.offset_index.truncate_to(end_offset)
         self.time_index.truncate_to(end_offset)
         self._bytes_since_index_entry = 0
@@ -589,7 +602,8 @@ class Segment:
         return renamed
 
     def rename_or_remove(self) -> list[str]:
-        """Like `rename_deleted`, but if a full disk has no space for a longer name, all files are removed at once.
+        """Renames the files like `rename_deleted`, or removes them at once if a full disk has no space for a longer
+        name.
 
         :raises OSError: the disk failed.
         """

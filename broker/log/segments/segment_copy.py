@@ -45,7 +45,9 @@ def copy_segment(
         )
 
     new.create()
-    target, size, old_file = new.descriptor(), 0, scan_of(source, old.size)
+    target = new.descriptor()
+    size = 0
+    old_file = scan_of(source, old.size)
     for begin, end, after in ((0, patch.position, patch.data), (patch.end_position, old.size, b"")):
         for position in range(begin, end, _COPY_BYTES):
             count = min(_COPY_BYTES, end - position)
@@ -60,7 +62,8 @@ def copy_segment(
         else:
             new.note(item.position, item.header.size_bytes, item.header.last_offset, item.header.newest_timestamp)
     new.first_batch = old.first_batch if patch.position else patch.data[:HEADER_SIZE]
-    new.size, new.lacks_timestamps = size, bool(ranges)
+    new.size = size
+    new.lacks_timestamps = bool(ranges)
     if old_file.has_read_errors_outside(old.damage):
         # The error may pass, and the old file may have the only copy.
         raise DamagedBatchError(f"{old.path} has more unreadable sectors than were known")

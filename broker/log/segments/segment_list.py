@@ -91,7 +91,7 @@ class SegmentList:
         self._bases[first : first + len(old)] = [new.base_offset]
 
     def holds(self, run: Sequence[Segment]) -> bool:
-        """True if the log still has these segments in this order, and none is the active one."""
+        """Returns True if the log still has these segments in this order, and none is the active one."""
         if run[0] not in self._segments or self.active in run:
             return False
         first = self._segments.index(run[0])

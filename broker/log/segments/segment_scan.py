@@ -62,7 +62,7 @@ class IntactBatch(NamedTuple):
 
 
 def is_damage(error: OSError) -> bool:
-    """True if this error of a read means that the data is gone, and not that the process lacks something."""
+    """Returns True if this error of a read means that the data is gone, and not that the process lacks something."""
     return error.errno in _DAMAGE_ERRORS
 
 
@@ -81,8 +81,10 @@ class SegmentScan:
         indexed: Callable[[int], int | None] | None = None,
         gaps_end: int | None = None,
     ) -> None:
-        """`pread` takes position and size. `end_offset` is where the segment should end; None if that is unknown, as
-        for the last segment after a start. `gaps`: the log was compacted. `epochs` must be known to be right. `indexed`
+        """Prepares a scan.
+
+        `pread` takes position and size. `end_offset` is where the segment should end; None if that is unknown, as for
+        the last segment after a start. `gaps`: the log was compacted. `epochs` must be known to be right. `indexed`
         returns the last offset that the offset index has for a position. No gap reaches past `gaps_end`.
         """
         self._pread = pread
@@ -113,13 +115,15 @@ class SegmentScan:
                 flaw, suspect = self._doubt(position, header, expected)
             if header is not None and not flaw:
                 yield IntactBatch(position, header)
-                position, expected = position + header.size_bytes, header.next_offset
+                position += header.size_bytes
+                expected = header.next_offset
                 continue
             end_position, end_offset = self._next_intact(suspect, expected)
             if self._touches_bad_sector(position, end_position):
                 flaw = UNREADABLE
             yield DamagedRange(expected, end_offset, self._base_offset, position, end_position, flaw)
-            position, expected = end_position, end_offset
+            position = end_position
+            expected = end_offset
         end = self._end_offset
         # A batch that is too far away for the relative offsets of one segment begins the next, after a gap.
         if end is not None and expected < end and not (self._gaps and end - expected > RELATIVE_OFFSET_MAX // 2):
@@ -129,27 +133,33 @@ class SegmentScan:
         """Returns bytes of the file, with zeros for unreadable sectors; fewer if it ends early."""
         at = position - self._data_position
         if at < 0 or at + size > len(self._data):
-            self._data, self._data_position, at = self._load(position, max(size, _WINDOW_BYTES)), position, 0
+            self._data = self._load(position, max(size, _WINDOW_BYTES))
+            self._data_position = position
+            at = 0
         return self._data[at : at + size]
 
     def is_intact(self, position: int, base_offset: int) -> bool:
-        """True if there is an intact batch with this base offset at `position`."""
+        """Returns True if there is an intact batch with this base offset at `position`."""
         return base_offset >= self._base_offset and self._check(position, base_offset)[0] is not None
 
     def headers_in(self, damaged: DamagedRange) -> Iterator[RecordBatchHeader]:
         """Yields the headers that are left at the front of a range: each fits to what comes before and after it."""
-        position, expected = damaged.position, damaged.first_offset
+        position = damaged.position
+        expected = damaged.first_offset
         while position < damaged.end_position and (header := self._header(position)) is not None:
             is_header = header.magic == MAGIC_V2 and header.size_bytes >= HEADER_SIZE and header.last_offset_delta >= 0
             if not is_header or header.base_offset != expected or not self._leads_on(position, header):
                 return
             yield header
-            position, expected = position + header.size_bytes, header.next_offset
+            position += header.size_bytes
+            expected = header.next_offset
 
     def has_read_errors_outside(self, ranges: Sequence[DamagedRange]) -> bool:
-        """True if `read` has met an unreadable sector that none of these ranges touches, or has given up early."""
-        spans = [(each.position // SECTOR_BYTES, (each.end_position - 1) // SECTOR_BYTES) for each in ranges]
-        if len(self._bad_sectors) >= _BAD_SECTORS_MAX and not any(each.end_position == self._size for each in ranges):
+        """Returns True if `read` has met an unreadable sector outside of these ranges, or has given up early."""
+        spans = [(damaged.position // SECTOR_BYTES, (damaged.end_position - 1) // SECTOR_BYTES) for damaged in ranges]
+        if len(self._bad_sectors) >= _BAD_SECTORS_MAX and not any(
+            damaged.end_position == self._size for damaged in ranges
+        ):
             return True
         return not all(any(first <= sector <= last for first, last in spans) for sector in self._bad_sectors)
 
@@ -167,7 +177,8 @@ class SegmentScan:
         flaw = self._flaw_in_bytes(position, header)
         if flaw:
             return None, flaw
-        base_offset, epoch = header.base_offset, header.partition_leader_epoch
+        base_offset = header.base_offset
+        epoch = header.partition_leader_epoch
         if base_offset != expected and not (self._gaps and base_offset > expected):
             return None, f"its base offset is {base_offset}, not {expected}"
         if header.next_offset > self._limit:
@@ -194,10 +205,11 @@ class SegmentScan:
         return "" if crc == header.crc else "its CRC is wrong"
 
     def _doubt(self, position: int, header: RecordBatchHeader, expected: int) -> tuple[str, int]:
-        """For a compacted log: returns why the base offset of an intact batch may be wrong, or "", and the position of
+        """Returns why the base offset of an intact batch in a compacted log may be wrong, or "", and the position of
         the last batch in doubt.
         """
-        base_offset, end = header.base_offset, position + header.size_bytes
+        base_offset = header.base_offset
+        end = position + header.size_bytes
         indexed = None if self._indexed is None else self._indexed(position)
         if base_offset == expected and indexed in (None, header.last_offset):
             return "", position
@@ -228,14 +240,14 @@ class SegmentScan:
         if header is not None and header.size_bytes >= HEADER_SIZE:
             position = damaged + header.size_bytes
             follows = None if self._gaps else expected + header.last_offset_delta + 1
-            found = self._confirmed(position, expected, follows)
+            confirmed = self._confirmed(position, expected, follows)
             # Otherwise a wrong length may have led past intact batches by chance.
-            if found is not None and follows in (None, found):
-                return position, found
+            if confirmed is not None and follows in (None, confirmed):
+                return position, confirmed
         for position in self._candidates(damaged + HEADER_SIZE):
-            found = self._confirmed(position, expected, None)
-            if found is not None and not self._is_contradicted(position, damaged, expected):
-                return position, found
+            confirmed = self._confirmed(position, expected, None)
+            if confirmed is not None and not self._is_contradicted(position, damaged, expected):
+                return position, confirmed
         return self._size, expected if self._end_offset is None else self._end_offset
 
     def _confirmed(self, position: int, after: int, follows: int | None) -> int | None:
@@ -250,7 +262,7 @@ class SegmentScan:
         return header.base_offset if self._check(position, header.base_offset)[0] is not None else None
 
     def _is_contradicted(self, position: int, damaged: int, expected: int) -> bool:
-        """True if this is the last batch, and sound headers lead to it from `damaged` with another offset."""
+        """Returns True if this is the last batch, and sound headers lead to it from `damaged` with another offset."""
         last = self._header(position)
         if self._gaps or last is None or self._header(position + last.size_bytes) is not None:
             return False
@@ -258,11 +270,12 @@ class SegmentScan:
             has_its_count = header.record_count == header.last_offset_delta + 1
             if header.base_offset != expected or header.size_bytes < HEADER_SIZE or not has_its_count:
                 return False
-            damaged, expected = damaged + header.size_bytes, header.next_offset
+            damaged += header.size_bytes
+            expected = header.next_offset
         return damaged == position and expected != last.base_offset
 
     def _leads_on(self, position: int, header: RecordBatchHeader) -> bool:
-        """True if the next header, or the end of the segment, is where this header says."""
+        """Returns True if the next header, or the end of the segment, is where this header says."""
         end = position + header.size_bytes
         following = self._header(end)
         if following is None:  # the rest may be a half-written batch, or the file may have lost its end
@@ -299,7 +312,8 @@ class SegmentScan:
     def _load_by_sector(self, position: int, end: int) -> bytes:
         data = bytearray()
         while position < end and len(self._bad_sectors) < _BAD_SECTORS_MAX:
-            sector, size = position // SECTOR_BYTES, min(SECTOR_BYTES - position % SECTOR_BYTES, end - position)
+            sector = position // SECTOR_BYTES
+            size = min(SECTOR_BYTES - position % SECTOR_BYTES, end - position)
             try:
                 part = bytes(size) if sector in self._bad_sectors else self._pread(position, size)
             except OSError as error:

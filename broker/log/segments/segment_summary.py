@@ -60,7 +60,9 @@ class SegmentSummary(NamedTuple):
 
 
 def read_summary(file_system: FileSystem, path: str) -> SegmentSummary:
-    """:raises CorruptFileError: the file is missing or damaged.
+    """Reads the summary of a segment.
+
+    :raises CorruptFileError: the file is missing or damaged.
     :raises OSError: see `read_small_file`.
     """
     try:

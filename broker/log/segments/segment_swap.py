@@ -117,10 +117,11 @@ def _complete(
     status = file_system.status(new.path)
     new.size = 0 if status is None else status.size
     scan = SegmentScan(new.pread, new.size, base_offset=base_offset, end_offset=None, gaps=True)
-    end, is_intact = base_offset, True
-    for each in scan.run():
-        if isinstance(each, IntactBatch):
-            end = each.header.next_offset
+    end = base_offset
+    is_intact = True
+    for scanned in scan.run():
+        if isinstance(scanned, IntactBatch):
+            end = scanned.header.next_offset
         else:
             is_intact = False
     new.close_file()

@@ -32,7 +32,8 @@ class TimeIndex(IndexFile):
 
     def lookup(self, timestamp_ms: int) -> int:
         """Returns an offset such that every batch before it is older than `timestamp_ms`."""
-        entries, size = self.loaded, self.entry.size
+        entries = self.loaded
+        size = self.entry.size
         low, high = 0, len(entries) // size
         while low < high:
             middle = (low + high) // 2
@@ -46,7 +47,8 @@ class TimeIndex(IndexFile):
 
     def truncate_to(self, offset: int) -> None:
         """Removes the entries at or after `offset`."""
-        entries, size = self.loaded, self.entry.size
+        entries = self.loaded
+        size = self.entry.size
         count = len(entries) // size
         while count and self.base_offset + self.entry.unpack_from(entries, (count - 1) * size)[1] >= offset:
             count -= 1

@@ -43,7 +43,7 @@ def scan_index(file_system: FileSystem, path: str, size: int, checksums: Sequenc
 
 
 def _pread(file_system: FileSystem, path: str, position: int, size: int) -> bytes:
-    """The file is not kept open, because a reader may stop after any group."""
+    """Reads a part of an index file. The file is not kept open, because a reader may stop after any group."""
     try:
         descriptor = file_system.open(path, read_only=True)
         try:
@@ -100,7 +100,7 @@ class TransactionIndex:
         self._path = path
 
     def __len__(self) -> int:
-        """The number of entries."""
+        """Returns the number of entries."""
         return self.size // _ENTRY.size
 
     @property
@@ -236,9 +236,9 @@ class TransactionIndex:
         for group in range(len(self._checksums)):
             self._read_group(group)
 
-    def find(self, start: int, end: int, found: list[AbortMarker]) -> bool:
-        """Adds the transactions to `found` that have records from `start` to `end` and a marker in this segment, at or
-        after `start`. Returns True if no later segment can have more of them.
+    def find(self, start: int, end: int, markers: list[AbortMarker]) -> bool:
+        """Adds the transactions to `markers` that have records from `start` to `end` and a marker in this segment, at
+        or after `start`. Returns True if no later segment can have more of them.
 
         :raises CorruptFileError: the file was damaged since it was loaded.
         :raises OSError: the disk failed.
@@ -252,7 +252,7 @@ class TransactionIndex:
                 is_last = True
                 break
         if groups:
-            found += [marker for marker in self._read(groups) if marker.offset >= start and marker.first_offset < end]
+            markers += [marker for marker in self._read(groups) if marker.offset >= start and marker.first_offset < end]
         return is_last
 
     def _read(self, groups: list[int]) -> Iterator[AbortMarker]:
@@ -260,7 +260,8 @@ class TransactionIndex:
             yield from _decoded(self._read_group(group), self._path)
 
     def _read_group(self, group: int) -> bytes:
-        written, begin = self.size - len(self._unwritten), group * _GROUP_BYTES
+        written = self.size - len(self._unwritten)
+        begin = group * _GROUP_BYTES
         end = min(begin + _GROUP_BYTES, self.size)
         data = _pread(self._file_system, self._path, begin, min(end, written) - begin) if begin < written else b""
         data += self._unwritten[max(begin - written, 0) : max(end - written, 0)]

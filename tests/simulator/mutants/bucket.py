@@ -126,7 +126,7 @@ MUTANTS: Final = (
             "prepare_producers",
             ("try:", "try:\n        for it in self.partition.remote.newest[-1:]: await self._host.bucket.get(it.key)"),
         ),
-        rewrite(Uploader, "_copy", ("writer.end_offset, (writer.end_offset, snapshot)", "writer.end_offset, None")),
+        rewrite(Uploader, "_copy", ("(writer.end_offset, snapshot)", "None")),
     ),
     _mutant(
         "awaited_downloads_have_no_limit",
@@ -147,7 +147,7 @@ MUTANTS: Final = (
         "Uploads that fail are reported no sooner than slow ones.",
         "The status is healthy while the disks fill.",
         "B11",
-        rewrite(Tiering, "_report_backlog", ("(BEHIND_MS_MAX if each.error else SLOW_MS_MAX)", "SLOW_MS_MAX")),
+        rewrite(Tiering, "_report_backlog", ("(BEHIND_MS_MAX if uploader.error else SLOW_MS_MAX)", "SLOW_MS_MAX")),
     ),
     _mutant(
         "metadata_list_all_objects",

@@ -51,7 +51,7 @@ MUTANTS: Final = (
         "A due record that its topic refuses is not put back into the ladder.",
         "It is gone, although the limit may be raised again.",
         "D2",
-        rewrite(Mover, "_write", ("number, is_due = level_for(REFUSED_WAIT_MS), False", "return None")),
+        rewrite(Mover, "_write", ("number = level_for(REFUSED_WAIT_MS)", "return None")),
     ),
     _mutant(
         "moved_records_return_after_a_kill",

@@ -133,7 +133,7 @@ MUTANTS: Final = (
                     "    if position < segment.size:\n",
                     "    if position + HEADER_SIZE <= segment.size:\n"
                     "        end_offset = parse_header(segment.pread(position, HEADER_SIZE)).next_offset\n"
-                    "        found.ranges = []\n"
+                    "        scanned.ranges = []\n"
                     "    elif position < segment.size:\n",
                 ),
             ),

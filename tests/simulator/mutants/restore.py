@@ -14,7 +14,7 @@ from simulator.mutants.mutant import Change, Mutant, rewrite
 
 _NO_HOLD: Final = rewrite(CommitHold, "wait", ("while self.is_held", "while False"))
 _NO_WAIT: Final = rewrite(Cuts, "_hold", ("while hold.passed or transactions.committing()", "while False"))
-_ALL_AT_ONCE: Final = rewrite(Cuts, "take_step", (" if each.topic == OFFSETS_TOPIC", ""))
+_ALL_AT_ONCE: Final = rewrite(Cuts, "take_step", (" if partition.topic == OFFSETS_TOPIC", ""))
 _LATE_OFFSETS: Final = "partition.high_watermark if partition.topic == OFFSETS_TOPIC else cut.ends[key]"
 
 

@@ -104,7 +104,7 @@ MUTANTS: Final = (
         "A snapshot has no state for acquired records, and stores them as archived.",
         "KAFKA-19953: after a change of the leader, nobody gets them.",
         ("S3", "S5"),
-        rewrite(RecordRuns, "snapshot", ("RecordState.AVAILABLE, count - 1", "RecordState.ARCHIVED, 0")),
+        rewrite(RecordRuns, "snapshot", ("count -= 1", "state, count = RecordState.ARCHIVED, 0")),
     ),
     _mutant(
         "late_write_replaces_a_newer_one",
@@ -203,7 +203,7 @@ MUTANTS: Final = (
         rewrite(
             RecordRuns,
             "snapshot",
-            ("= status.state, ", "= RecordState.ARCHIVED if status.state is RecordState.ARCHIVING else status.state, "),
+            ("= status.state", "= RecordState.ARCHIVED if status.state is RecordState.ARCHIVING else status.state"),
         ),
         rewrite(
             SharePartition,
