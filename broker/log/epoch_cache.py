@@ -44,11 +44,6 @@ class EpochCache:
         return LeaderEpoch(self._epochs[0]) if self._epochs else None
 
     @property
-    def latest_start_offset(self) -> Offset | None:
-        """The first offset of the newest epoch."""
-        return Offset(self._starts[-1]) if self._starts else None
-
-    @property
     def latest_entry(self) -> EpochEntry | None:
         """The newest known epoch with its first offset."""
         return EpochEntry(self._epochs[-1], self._starts[-1]) if self._epochs else None

@@ -148,11 +148,6 @@ class LogState:
     def has_old_segments(self) -> bool:
         return self.stored.doubt == Doubt.OLD_SEGMENTS
 
-    def note_old_segments(self) -> None:
-        """Notes that the log may have records whose tombstones or markers are gone."""
-        logger.error("old_segments_found folder=%s", self._storage.directory)
-        self.store_if_space(self.stored._replace(doubt=Doubt.OLD_SEGMENTS))
-
     def clear_doubt(self) -> None:
         """Clears the doubt about a log that was elected, or found to match its leader's.
 

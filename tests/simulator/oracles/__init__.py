@@ -483,12 +483,12 @@ class Oracles:
             if self.compactions.was_cleaned(process.broker_id, partition) and not damaged:
                 present = offsets_by_key(process, log)
                 self.compactions.truncated(process.broker_id, partition, log.log_end_offset, present)
-            latest = log.epoch_cache.latest_start_offset
-            if latest is not None and latest >= log.log_end_offset:
+            latest = log.epoch_cache.latest_entry
+            if latest is not None and latest.start_offset >= log.log_end_offset:
                 self.findings.report(
                     14,
                     f"broker {process.broker_id} truncated {self.logs.name(partition)} to {log.log_end_offset}, and "
-                    f"epoch {log.epoch_cache.latest_epoch} still begins at {latest} in its cache",
+                    f"epoch {latest.epoch} still begins at {latest.start_offset} in its cache",
                 )
         if not damaged:
             self.commits.truncated(process.broker_id, partition, log.log_end_offset)

@@ -9,7 +9,7 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
 from klamm.broker.log.log_retention import delete_old_segments
-from klamm.broker.log.state_file import STATE_FILE, FoundState, read_state
+from klamm.broker.log.state_file import STATE_FILE, Doubt, FoundState, read_state
 from klamm.proto.identifiers import Offset
 
 STATE = f"{DIRECTORY}/{STATE_FILE}"
@@ -111,7 +111,7 @@ def test_a_change_that_a_full_disk_did_not_take_is_written_by_the_next_flush(is_
     log = new_log(disk)
     append(log, b"v")
     disk.capacity, disk.overwrites_in_place = 0, False
-    log.state.note_old_segments()
+    log.state.store_if_space(log.state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
     disk.heal()
     if is_closed:
         log.close()

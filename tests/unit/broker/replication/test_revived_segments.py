@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from harness.committed_reader import read_committed
+from klamm.broker.log.state_file import Doubt
 from unit.broker.replication.test_coordinated_compaction import SETTINGS, Story, told
 from unit.broker.replication.test_replica_manager import led, partition, replica, topic
 
@@ -203,7 +204,8 @@ def test_rule_41_old_files_under_every_log_stay() -> None:
         cluster = story.cluster
         await story.begin((1, 2))
         for number in (1, 2):
-            partition(cluster, number).log.state.note_old_segments()
+            state = partition(cluster, number).log.state
+            state.store_if_space(state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
             await story.broker(number).stop()
         for number in (1, 2):
             await story.broker(number).start()
@@ -225,7 +227,8 @@ def test_rule_41_a_full_copy_of_a_log_with_old_files_does_not_take_over() -> Non
             await story.broker(number).stop()
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1,))
         story.write(b"late", b"value")
-        partition(cluster, 1).log.state.note_old_segments()
+        state = partition(cluster, 1).log.state
+        state.store_if_space(state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
         await story.broker(1).stop()
         story.broker(2).disk.lose_folder("/broker-2/t-0")
         for number in (1, 2):
