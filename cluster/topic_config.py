@@ -68,8 +68,8 @@ class TopicConfig:
         CLEANUP_POLICY,
         default="delete",
         broker_name="log.cleanup.policy",
-        doc="What happens to old segments. `delete` removes them by retention time and size; `compact` keeps the last "
-        "record of each key; `compact,delete` does both. If it is empty, everything is kept.",
+        doc="What happens to inactive segments. `delete` removes them by retention time and size; `compact` keeps the "
+        "last record of each key; `compact,delete` does both. If it is empty, everything is kept.",
     )
     """It is "compact", "delete", "compact,delete" or empty."""
     compression_type: str = _topic_setting(
@@ -325,7 +325,7 @@ class TopicConfig:
     compacted: bool = field(init=False)
     """Compaction keeps only the last record of each key. Every record needs a key then."""
     deleted: bool = field(init=False)
-    """Old segments are deleted by age and size."""
+    """Inactive segments are deleted by age and size."""
     log_append_time: bool = field(init=False)
     """Records get the time at which the broker appends them."""
 

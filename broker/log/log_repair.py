@@ -46,7 +46,7 @@ class LogRepair:
 
     def __init__(self, log: PartitionLog) -> None:
         self._log = log
-        self._reader, self._old_segments, self._epochs, self._snapshots, _ = log.internals
+        self._reader, self._inactive_segments, self._epochs, self._snapshots, _ = log.internals
 
     async def apply(self, damaged: DamagedRange, piece: Piece, now_ms: int) -> bool:
         """Replaces the front of the range by the piece. Returns False if the log has changed since it was fetched."""
@@ -155,7 +155,7 @@ class LogRepair:
         self._log.lost_files.restore_folder()
         if self._log.state.has_gaps:  # if the file was deleted with the segments, a start could take gaps for damage
             self._log.state.verify()
-        self._old_segments.settle()
+        self._inactive_segments.settle()
         return True
 
     def _set_other_file_aside(self, segment: Segment) -> None:
@@ -334,7 +334,7 @@ class LogRepair:
                 raise
             if log.closed or log.failure is not None or log.truncations != truncations or old.removed:
                 return False
-            self._old_segments.settle()
+            self._inactive_segments.settle()
             if old.removed:
                 return False
             await self._switch(old, new, ranges)

@@ -1,8 +1,8 @@
 """Applies retention to a log. `retention.py` decides which segments are due.
 
-It takes two steps, with a checkpoint between them: `pass_old_segments` moves the log start, and `delete_old_segments`
-removes the files. A power cut may bring back some of the deleted segments and not the ones after them. Recovery would
-take that gap for damage, unless it knows that the gap is below the log start.
+It takes two steps, with a checkpoint between them: `pass_expired_segments` moves the log start, and
+`delete_expired_segments` removes the files. A power cut may bring back some of the deleted segments and not the ones
+after them. Recovery would take that gap for damage, unless it knows that the gap is below the log start.
 
 Nothing is deleted before the topic's settings are known.
 """
@@ -21,7 +21,7 @@ from .retention import SegmentAge, deletable_segments
 logger = logging.getLogger(__name__)
 
 
-def pass_old_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
+def pass_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
     """Moves the log start past the segments that are due, and returns True if there are any. Without `now_ms`, none is
     too old.
     """
@@ -31,7 +31,7 @@ def pass_old_segments(log: PartitionLog, now_ms: int | None, high_watermark: Off
     return count > 0
 
 
-def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) -> int:
+def delete_expired_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) -> int:
     """Deletes the segments that are due, and returns their number. Their files are only renamed; see
     `PartitionLog.take_deleted_files`.
 
@@ -48,9 +48,9 @@ def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) 
         log.state.store_log_start(log.log_start_offset)
         if log.config.is_tiered and not (count := _keep_producers(log, count)):
             return 0
-        log.internals.old_segments.drop(count)
+        log.internals.inactive_segments.drop(count)
     except (OSError, CorruptFileError) as error:
-        raise log.storage.error("deleting old segments failed", error) from error
+        raise log.storage.error("deleting expired segments failed", error) from error
     logger.info(
         "log_segments_deleted partition=%s count=%d log_start_offset=%d",
         *(log.topic_partition, count, log.log_start_offset),

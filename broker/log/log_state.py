@@ -145,8 +145,8 @@ class LogState:
         return self.stored.doubt != Doubt.NONE
 
     @property
-    def has_old_segments(self) -> bool:
-        return self.stored.doubt == Doubt.OLD_SEGMENTS
+    def has_stale_segments(self) -> bool:
+        return self.stored.doubt == Doubt.STALE_SEGMENTS
 
     def clear_doubt(self) -> None:
         """Clears the doubt about a log that was elected, or found to match its leader's.
@@ -254,7 +254,9 @@ class LogState:
     def log_was_emptied(self) -> None:
         """Forgets what was known about the old records. Gaps stay allowed, because the next records may have some."""
         stored = self.stored
-        if stored.cleaned_by > 0:  # or a power cut could bring back old segments, and nothing would explain their gaps
+        if (
+            stored.cleaned_by > 0
+        ):  # or a power cut could bring back removed segments, and nothing would explain their gaps
             self._storage.file_system.sync_folder(self._storage.directory)
         emptied = stored._replace(
             generation=stored.generation + 1,

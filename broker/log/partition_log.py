@@ -44,6 +44,7 @@ from .epoch_cache import EpochEntry
 from .errors import CorruptFileError
 from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
+from .inactive_segments import InactiveSegments
 from .leader_epochs import LeaderEpochs
 from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for callers that append
@@ -51,7 +52,6 @@ from .log_parts import LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
 from .lost_files import LostFiles
-from .old_segments import OldSegments
 from .producers.open_transactions import AbortedTransaction
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
@@ -69,7 +69,7 @@ class LogInternals(NamedTuple):
     """The parts of an open log that only the modules in `broker/log` use."""
 
     reader: LogReader
-    old_segments: OldSegments
+    inactive_segments: InactiveSegments
     epochs: LeaderEpochs
     snapshots: ProducerSnapshots
     summaries: Summaries
@@ -108,7 +108,9 @@ class PartitionLog:
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self.flusher, is_owed=parts.epochs_owed)
         self._snapshots = parts.snapshots
         self._summaries = Summaries(storage, parts, self.damage)
-        self._old_segments = OldSegments(storage, segments, self._reader, parts.snapshots, parts.aborted, parts.state)
+        self._inactive_segments = InactiveSegments(
+            storage, segments, self._reader, parts.snapshots, parts.aborted, parts.state
+        )
         self._roller = SegmentRoller(storage, segments, parts.snapshots)
         storage.on_not_found = self.lost_files.notice
         parts.snapshots.on_damage = self.damage.missed_by_replay
@@ -172,12 +174,12 @@ class PartitionLog:
     def clean_below(self) -> int:
         """The log has no record that a tombstone below this offset deletes, or a marker below it aborts (rule 41)."""
         state = self.state
-        copied = 0 if state.has_old_segments else min(state.copied_clean_below, state.cleaned_by)
+        copied = 0 if state.has_stale_segments else min(state.copied_clean_below, state.cleaned_by)
         return max(self.compaction.cleaned_to, copied, self.log_start_offset)
 
     @property
     def internals(self) -> LogInternals:
-        return LogInternals(self._reader, self._old_segments, self._epochs, self._snapshots, self._summaries)
+        return LogInternals(self._reader, self._inactive_segments, self._epochs, self._snapshots, self._summaries)
 
     @property
     def segment_count(self) -> int:
@@ -550,7 +552,7 @@ class PartitionLog:
         self.storage.check_descriptors(self.segments.active.path)
         try:
             self.lost_files.restore_folder()
-            self._old_segments.settle()
+            self._inactive_segments.settle()
             if offset >= self.log_end_offset:
                 self._epochs.truncate_from_end(self.log_end_offset)
             elif offset < self.segments.base_offset:
@@ -587,7 +589,7 @@ class PartitionLog:
         if not position or segment is not self.segments.active or self.state.has_gaps:
             # Otherwise an old summary could differ only in its size, which contradicts nothing.
             self._summaries.next_generation(self.segments.from_offset(segment.base_offset))
-        self.segments.discard_after(segment, self._old_segments.deleted_files)
+        self.segments.discard_after(segment, self._inactive_segments.deleted_files)
         segment.cut_at(position, base_offset)
         self.truncations += 1
         self.log_end_offset = end_offset
@@ -621,7 +623,7 @@ class PartitionLog:
         self.storage.check_descriptors(self.segments.active.path)
         try:
             self.lost_files.restore_folder()
-            self._old_segments.settle()
+            self._inactive_segments.settle()
             self._restart_at(offset)
             self.compaction.uncleanable = None
             self.storage.failure = None  # everything in doubt was removed
@@ -647,10 +649,12 @@ class PartitionLog:
             if not is_out_of_space(error):
                 raise
             logger.info("checkpoints_left_for_later partition=%s error=%s", self.topic_partition, error)
-        self.segments.replace_all(self._roller.new_segment(offset, self.config, 0), self._old_segments.deleted_files)
+        self.segments.replace_all(
+            self._roller.new_segment(offset, self.config, 0), self._inactive_segments.deleted_files
+        )
         self._snapshots.remove_all()
         self.aborted.truncate_to(0)
-        if self._owes_removal:  # otherwise a power cut could restore the old segments beside the new ones
+        if self._owes_removal:  # otherwise a power cut could restore the removed segments beside the new ones
             self.storage.file_system.sync_folder(self.directory)
             self._owes_removal = False
         self.state.store_log_start(offset)
@@ -708,7 +712,7 @@ class PartitionLog:
 
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
-        return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
+        return self._inactive_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
     def restore_topic_id(self, topic_id: TopicId, *, is_presumed: bool = False) -> None:
         """Gives the log the id that the cluster's metadata have.
@@ -802,7 +806,7 @@ class PartitionLog:
         try:
             if self.failure is None:
                 self._snapshots.write_last(self.producer_states, self.log_end_offset)
-                self._old_segments.sync_names()
+                self._inactive_segments.sync_names()
                 self.flusher.flush_now(self.log_end_offset)
                 for segment in self.segments:
                     self._summaries.write(segment)
@@ -816,6 +820,6 @@ class PartitionLog:
     def close_files(self) -> None:
         """Closes the files without writing anything: the log is being deleted, or the process is ending uncleanly."""
         self.storage.closed = True
-        self._old_segments.abandon()
+        self._inactive_segments.abandon()
         for segment in self.segments:
             segment.close_file()

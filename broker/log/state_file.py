@@ -35,7 +35,7 @@ class Doubt(IntEnum):
 
     NONE = 0
     PRESUMED_ID = 1  # only `.log` files were left, so nothing but the folder's name says whose they are
-    OLD_SEGMENTS = 2  # old files were copied over a compacted log, and may bring deleted keys back (rule 41)
+    STALE_SEGMENTS = 2  # old files were copied over a compacted log, and may bring deleted keys back (rule 41)
 
 
 class StateVersion(NamedTuple):

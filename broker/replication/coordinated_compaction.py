@@ -46,7 +46,7 @@ class RecopyReason(Enum):
     MISSED_REMOVALS = auto()  # its leader cannot continue its log
     UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
     PRESUMED_ID = auto()  # unless its last batch is the leader's; see `Doubt` in `log/state_file.py`
-    OLD_SEGMENTS = auto()  # old files were copied over it
+    STALE_SEGMENTS = auto()  # old files were copied over it
 
 
 class CompactionHost(Protocol):
@@ -273,11 +273,11 @@ class CoordinatedCompaction:
 
         Call this when the partition has a leader. Only an election takes such a log into the ISR.
 
-        That says nothing about old segments. A leader keeps that mark: see `Repairs.replace_old_segments`.
+        That says nothing about stale segments. A leader keeps that mark: see `Repairs.replace_stale_segments`.
         """
-        if self._partition.log.state.has_old_segments:
+        if self._partition.log.state.has_stale_segments:
             if not leads:
-                self.recopy(RecopyReason.OLD_SEGMENTS)
+                self.recopy(RecopyReason.STALE_SEGMENTS)
         elif is_elected:
             self._confirm_presumed_log()
         else:
@@ -285,7 +285,7 @@ class CoordinatedCompaction:
 
     def _confirm_presumed_log(self) -> None:
         self._partition.log.state.clear_doubt()
-        if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.OLD_SEGMENTS):
+        if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.STALE_SEGMENTS):
             self.stop_recopying()
 
     def recopy(self, reason: RecopyReason) -> None:

@@ -550,7 +550,7 @@ class Partitions:
                 self._fetchers.unfollow(partition)
                 self._lead(partition, local.partition, log_level)
                 self._missing_records.check(partition)
-                self.repairs.replace_old_segments(partition)
+                self.repairs.replace_stale_segments(partition)
             else:
                 self._follow(partition, local.partition, log_level)
         except DiskFullError:

@@ -358,7 +358,7 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
     """Replaces the segments `old` by `new`, which was made from them when `log.truncations` had this value. Returns
     False if the log has changed so that `new` no longer fits, or is no longer compacted.
 
-    :raises KafkaStorageError, OSError: the disk failed; see `OldSegments.replace`.
+    :raises KafkaStorageError, OSError: the disk failed; see `InactiveSegments.replace`.
     """
     if (
         log.closed
@@ -369,7 +369,7 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
     ):
         return False
     new.adopt(log.storage.pool)
-    is_replaced = await log.internals.old_segments.replace(old, new)
+    is_replaced = await log.internals.inactive_segments.replace(old, new)
     if is_replaced and not log.closed and not new.removed and new is not log.segments.active:
         log.internals.summaries.write(new)
     return is_replaced

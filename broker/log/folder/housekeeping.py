@@ -231,7 +231,7 @@ class LogHousekeeping:
             log.producer_states.expire(now, self.producer_id_expiration_ms)
 
     async def apply_retention(self) -> int:
-        """Deletes old segments of every log, never past its high watermark, and returns how many. It also frees the
+        """Deletes expired segments of every log, never past its high watermark, and returns how many. It also frees the
         memory of unused indexes.
         """
         passed: list[tuple[TopicIdPartition, Offset]] = []  # with their new log starts
@@ -239,7 +239,7 @@ class LogHousekeeping:
         count = 0
         for key in tuple(self._logs):
             log = self._logs.get(key)
-            if log is not None and self._pass_old_segments(key, log):
+            if log is not None and self._pass_expired_segments(key, log):
                 passed.append((key, log.log_start_offset))
             began_ms = await self._let_others_run(began_ms)
         states = [self._logs[key].state for key, _ in passed if key in self._logs]
@@ -248,7 +248,7 @@ class LogHousekeeping:
         if passed and not await self._write_checkpoints():  # see `log_retention.py`
             return 0
         for key, log_start_offset in passed:
-            count += self._delete_old_segments(key, log_start_offset)
+            count += self._delete_expired_segments(key, log_start_offset)
             began_ms = await self._let_others_run(began_ms)
         return count
 
@@ -259,28 +259,28 @@ class LogHousekeeping:
         await asyncio.sleep(0)
         return self._clock.monotonic_ms()
 
-    def _pass_old_segments(self, key: TopicIdPartition, log: PartitionLog) -> bool:
+    def _pass_expired_segments(self, key: TopicIdPartition, log: PartitionLog) -> bool:
         if log.failure is not None:
             return False
         try:
-            has_old = log_retention.pass_old_segments(
+            has_expired = log_retention.pass_expired_segments(
                 log, confirmed_wall_ms(self._clock), self._logs.high_watermark(key)
             )
         except (OSError, KafkaStorageError, CorruptFileError) as error:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
-            has_old = False
+            has_expired = False
         self._remove_deleted_later(log)
         log.internals.reader.release_indexes()
-        return has_old
+        return has_expired
 
-    def _delete_old_segments(self, key: TopicIdPartition, log_start_offset: Offset) -> int:
+    def _delete_expired_segments(self, key: TopicIdPartition, log_start_offset: Offset) -> int:
         log = self._logs.get(key)
         count = 0
         if log is None or log.failure is not None:
             return 0
         try:
             end = min(log_start_offset, self._logs.high_watermark(key))
-            count = log_retention.delete_old_segments(log, self._clock.wall_ms(), end)
+            count = log_retention.delete_expired_segments(log, self._clock.wall_ms(), end)
         except KafkaStorageError as error:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
         self._remove_deleted_later(log)

@@ -703,7 +703,7 @@ class LogManager:
         self._housekeeping.others_lack_space = is_urgent
 
     async def apply_retention(self) -> int:
-        """Deletes old segments of every log, never past its high watermark. Returns how many."""
+        """Deletes expired segments of every log, never past its high watermark. Returns how many."""
         return await self._housekeeping.apply_retention()
 
     # -- stop

@@ -91,7 +91,7 @@ def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> S
     was = max(committed, recovery_point or 0)
     if end < was or (clean and recovery_point is not None and end != recovery_point):
         return ShortLog(f"it ends at offset {end}, and its checkpoint says {was}", log.topic_id, missing_up_to)
-    if log.state.has_old_segments:
+    if log.state.has_stale_segments:
         return ShortLog("it has segments from before a compaction", log.topic_id)
     if log.state.is_in_doubt:
         return ShortLog("only its segments were left", log.topic_id)

@@ -264,7 +264,7 @@ class LogLoader:
             # Recovery will remove the summaries that show this. `_settle_state` decides again when the end is known.
             if check.stored is None:
                 stored = stored._replace(generation=NO_GENERATION, cleaned_by=0)
-            state.store_if_space(stored._replace(doubt=Doubt.OLD_SEGMENTS))
+            state.store_if_space(stored._replace(doubt=Doubt.STALE_SEGMENTS))
         return state
 
     def _settle_state(self, end: Offset, epochs: EpochCache) -> None:
@@ -282,8 +282,8 @@ class LogLoader:
             removed_below = min(end, committed) if committed > self._start else end
             stored = stored._replace(removed_below=removed_below, copied_clean_below=0)
         if verdict is Verdict.SET_ASIDE:
-            logger.error("old_segments_found folder=%s", self._place.directory)
-            stored = stored._replace(doubt=Doubt.OLD_SEGMENTS)
+            logger.error("stale_segments_found folder=%s", self._place.directory)
+            stored = stored._replace(doubt=Doubt.STALE_SEGMENTS)
         elif self._is_id_presumed:
             stored = stored._replace(doubt=max(stored.doubt, Doubt.PRESUMED_ID))
         sizes = {segment.base_offset: segment.size for segment in self._segments}

@@ -4,7 +4,7 @@
     the cleaner has written and synced it      .cleaned files                   removes them
     `prepare`, and the folder is synced        .log.swap: the point of no       finishes the swap: removes the old
                                                return                           segments, renames the new one
-    `switch`, and the folder is synced         the old segments are .deleted,   the same
+    `switch`, and the folder is synced         the originals are .deleted,      the same
                                                except the first, whose name
                                                the new one will get
     `finish`                                   the first is .deleted too, and   nothing
@@ -12,8 +12,8 @@
 
 A compacted segment always keeps its last batch, if necessary without records. So its own content shows which segments
 it replaces: those that begin within it. It holds no records of aborted transactions, and needs no index of them. Reads
-use the old segments before `switch` and the new one after it; both happen on the event loop, between two reads. Only
-the syncs in between run in a thread (see `OldSegments`).
+use the originals before `switch` and the new one after it; both happen on the event loop, between two reads. Only
+the syncs in between run in a thread (see `InactiveSegments`).
 """
 
 from __future__ import annotations

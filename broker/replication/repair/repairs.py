@@ -9,7 +9,7 @@ A damaged replica stays in sync. A leader whose repair takes long offers its lea
 have no damage, and to no other: so the leadership cannot go round among damaged ones. That is also the way out if the
 range was never committed and no follower has it: the new leader's log ends before it, and this one is truncated.
 
-A log with old segments (rule 41) is elected only for records that no other has. It offers its leadership in the same
+A log with stale segments (rule 41) is elected only for records that no other has. It offers its leadership in the same
 way, as soon as they are copied, and is then copied again itself.
 """
 
@@ -45,7 +45,7 @@ _RETRY_MS_MAX: Final = 5_000
 _HAND_OVER_MS: Final = 3_000
 """A leader is damaged for this long before it hands over, at most: followers that wait for it must still be in sync."""
 _ASK_AGAIN_MS: Final = 1_000
-_OLD_SEGMENTS_LEAD: Final = (
+_STALE_SEGMENTS_LEAD: Final = (
     "Old files were copied over its log, so keys that were deleted since may be read again. It leads because no other "
     "replica was known to have all its records. Start the other replicas: once one is in sync, that one takes over."
 )
@@ -86,7 +86,7 @@ class Repairs:
         self._random = random
         self._on_ended = on_ended
         self._running: dict[Partition, _Running] = {}
-        self._with_old_segments: set[Partition] = set()  # lead until another replica can
+        self._with_stale_segments: set[Partition] = set()  # lead until another replica can
         self._tasks: set[asyncio.Task[None]] = set()
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self._is_stopped = False
@@ -97,15 +97,15 @@ class Repairs:
         if partition.log.damage:
             self._found(partition)
 
-    def replace_old_segments(self, partition: Partition) -> None:
+    def replace_stale_segments(self, partition: Partition) -> None:
         """Starts to hand the leadership over if the log has stale segments and another log may be better.
 
-        Call this for a leader. If its log has old segments, it hands over to a replica that has none.
+        Call this for a leader. If its log has stale segments, it hands over to a replica that has none.
         """
-        is_new = partition.log.state.has_old_segments and partition not in self._with_old_segments
+        is_new = partition.log.state.has_stale_segments and partition not in self._with_stale_segments
         if is_new and not self._is_stopped and self._may_be_replaced(partition):
-            self._with_old_segments.add(partition)
-            self._start(self._hand_over_old_segments(partition), f"old-segments-hand-over-{partition}")
+            self._with_stale_segments.add(partition)
+            self._start(self._hand_over_stale_segments(partition), f"stale-segments-hand-over-{partition}")
 
     def is_running(self, partition: Partition) -> bool:
         """Returns True until the repair of this replica has done its last write."""
@@ -227,30 +227,30 @@ class Repairs:
             if damage.ranges or damage.lacks_state:
                 await self._hand_over(partition)
 
-    async def _hand_over_old_segments(self, partition: Partition) -> None:
+    async def _hand_over_stale_segments(self, partition: Partition) -> None:
         problems = partition.host.problems
         name = partition.log.topic_partition
         while self._may_be_replaced(partition):
-            problems.report(*name, ProblemKind.LOG_OUTDATED, _OLD_SEGMENTS_LEAD)
+            problems.report(*name, ProblemKind.LOG_OUTDATED, _STALE_SEGMENTS_LEAD)
             is_asked = await self._hand_over(partition)
             await asyncio.sleep((_ASK_AGAIN_MS if is_asked else _RETRY_MS) / 1000)
-        self._with_old_segments.remove(partition)
+        self._with_stale_segments.remove(partition)
         if partition.compaction.recopy_reason is None and partition.closed is None:
             problems.clear(*name, ProblemKind.LOG_OUTDATED)
 
     def _may_be_replaced(self, partition: Partition) -> bool:
-        """Returns True while a log with old segments leads, and another may be better.
+        """Returns True while a log with stale segments leads, and another may be better.
 
         If none can be, it loses its mark.
         """
         leader = partition.leader
         state = partition.log.state
-        if leader is None or partition.closed is not None or not state.has_old_segments:
+        if leader is None or partition.closed is not None or not state.has_stale_segments:
             return False
         if partition.compaction.copied_by.issuperset(leader.state.followers):
-            logger.error("old_segments_kept partition=%s", partition)
+            logger.error("stale_segments_kept partition=%s", partition)
             state.clear_doubt()
-        return state.has_old_segments
+        return state.has_stale_segments
 
     async def _hand_over(self, partition: Partition) -> bool:
         """Returns True if the controllers were asked to let a replica lead that is in sync and intact."""
@@ -260,9 +260,9 @@ class Repairs:
             return False
         others = leader.state.isr.committed - {self._broker_id} - self._full_brokers()
         if not log.damage:
-            others -= partition.compaction.copied_by  # they have the same old segments
+            others -= partition.compaction.copied_by  # they have the same stale segments
         intact = {peer for peer in sorted(others) if await self._is_intact(peer, partition)}
-        if not intact or partition.leader is not leader or not (log.damage or log.state.has_old_segments):
+        if not intact or partition.leader is not leader or not (log.damage or log.state.has_stale_segments):
             return False
         logger.warning(
             "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(intact)

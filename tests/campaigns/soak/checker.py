@@ -52,7 +52,7 @@ class SoakChecker(HistoryChecker):
         if churn.rounds["completed"] <= churn.rounds.total() / 2:
             self.report.problems.append(f"most rounds of churn have failed: {dict(churn.rounds)}")
         self._await_none(self._uncommitted(), "every group to commit the end of the log")
-        self._await_none(self._oversized_replicas, "retention to delete old segments")
+        self._await_none(self._oversized_replicas, "retention to delete expired segments")
         self._await_none(self._folders_of_deleted_topics, "the folders of deleted topics to go")
         churn.raise_failure()
         churn.close()

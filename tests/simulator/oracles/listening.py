@@ -124,7 +124,7 @@ class _Logs:
         hooks.after(PartitionLog, "truncate_to", self._truncated)
         hooks.around(PartitionLog, "truncate_fully_and_start_at", self._restart)
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
-        for name in ("pass_old_segments", "delete_old_segments"):
+        for name in ("pass_expired_segments", "delete_expired_segments"):
             hooks.around(log_retention, name, self._retain)
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)

@@ -26,7 +26,7 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     _Logs(oracles, hooks)
     try:
         assert Process("broker-1", "host").run(
-            lambda: log_retention.pass_old_segments(log, 30 * DAY_MS, log.log_end_offset)
+            lambda: log_retention.pass_expired_segments(log, 30 * DAY_MS, log.log_end_offset)
         )
     finally:
         hooks.close()

@@ -304,7 +304,8 @@ class History:
             log = partition.log
             log.config = replace(CONFIG, retention_bytes=(0, 300, 800)[other % 3]) if one % 2 else CONFIG
             self._deleting(
-                broker, lambda: log_retention.delete_old_segments(log, self.clock.wall_ms(), partition.high_watermark)
+                broker,
+                lambda: log_retention.delete_expired_segments(log, self.clock.wall_ms(), partition.high_watermark),
             )
             log.config = CONFIG
 

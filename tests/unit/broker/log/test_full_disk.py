@@ -12,7 +12,7 @@ from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
 from klamm.broker.log.checkpoints import read_epochs
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
 from klamm.proto.errors import KafkaStorageError
@@ -141,7 +141,7 @@ def test_a_log_start_that_found_no_space_is_written_when_it_is_tried_again(log: 
 def test_a_log_that_starts_over_ensures_at_each_try_that_the_old_one_is_gone(
     disk: FakeFileSystem, log: PartitionLog
 ) -> None:
-    """Otherwise a power cut could restore the old segments beside the newly copied ones."""
+    """Otherwise a power cut could restore the removed segments beside the newly copied ones."""
     for _ in range(2):
         disk.fail_next("sync_folder")
         with pytest.raises(KafkaStorageError):
@@ -176,7 +176,7 @@ def test_retention_frees_a_full_disk(disk: FakeFileSystem, config: LogConfig) ->
         append(log, b"%d" % number, epoch=number // 4, producer_id=1, base_sequence=number)
     count = log.segment_count
     disk.capacity = disk.used
-    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(20)) == count
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(20)) == count
     assert (log.log_start_offset, log.log_end_offset, log.size_bytes) == (20, 20, 0)
     for path in log.take_deleted_files():
         disk.remove(path)
@@ -191,7 +191,7 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
     while log.segment_count < 4:
         append(log, b"x" * 20, epoch=3)
     disk.capacity = disk.used
-    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
     before = content(log), log.epoch_cache.entries
     disk.crash()
     disk.capacity = None
@@ -208,10 +208,10 @@ def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_aga
     end = Offset(log.log_end_offset - 1)
     disk.fail_next("replace", errno.ENOSPC, path_end=".log", skip=1)
     with pytest.raises(KafkaStorageError):
-        delete_old_segments(log, NOW_MS + 8 * DAY_MS, end)
+        delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end)
     assert (log.segment_count, log.failure) == (3, None)
     asyncio.run(log.flush())
-    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, end) == 2
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end) == 2
     assert {f"{path}.log.deleted" for path in old} <= set(log.take_deleted_files())
     assert not [path for path in disk.files if path.startswith(tuple(old)) and not path.endswith(".deleted")]
     log.close()

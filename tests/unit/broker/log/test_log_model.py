@@ -12,7 +12,7 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -127,7 +127,7 @@ class LogMachine(RuleBasedStateMachine):
     @rule(ahead=st.integers(0, 5_000), behind=st.integers(0, 5))
     def retain(self, ahead: int, behind: int) -> None:
         high_watermark = max(self.end - behind, self.start)
-        delete_old_segments(self.log, self.clock + ahead, Offset(high_watermark))
+        delete_expired_segments(self.log, self.clock + ahead, Offset(high_watermark))
         assert self.start <= self.log.log_start_offset <= max(high_watermark, self.start)
         self.start = self.log.log_start_offset
         for path in self.log.take_deleted_files():

@@ -17,7 +17,7 @@ from klamm.broker.log.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_repair import LogRepair
-from klamm.broker.log.log_retention import pass_old_segments
+from klamm.broker.log.log_retention import pass_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.repair_piece import PeerLog, checked_piece, epochs_with
 from klamm.broker.log.scrub import scrub_log
@@ -331,10 +331,10 @@ def test_retention_waits_at_a_range_that_may_be_repaired() -> None:
     _scrub(log)
     base_offset = list(log.segments)[1].base_offset
     log.update_config(LogConfig(retention_ms=1))
-    pass_old_segments(log, NOW_MS, log.log_end_offset)
+    pass_expired_segments(log, NOW_MS, log.log_end_offset)
     assert log.log_start_offset == base_offset
     log.damage.unrepairable = frozenset(log.damage.ranges)
-    pass_old_segments(log, NOW_MS, log.log_end_offset)
+    pass_expired_segments(log, NOW_MS, log.log_end_offset)
     assert log.log_start_offset == log.log_end_offset and not log.damage
 
 

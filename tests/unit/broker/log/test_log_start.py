@@ -11,7 +11,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.state_file import STATE_FILE, read_state
 from klamm.proto.errors import KafkaStorageError
@@ -31,7 +31,7 @@ def filled(disk: FakeFileSystem) -> PartitionLog:
 
 
 def retain(log: PartitionLog) -> object:
-    return delete_old_segments(log, NOW_MS, Offset(12))
+    return delete_expired_segments(log, NOW_MS, Offset(12))
 
 
 def start_over(log: PartitionLog) -> None:
@@ -72,7 +72,7 @@ def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
     log = filled(FakeFileSystem())
     retain(log)
     log.update_config(replace(SMALL, retention_ms=None, retention_bytes=1))
-    assert delete_old_segments(log, NOW_MS, log.log_end_offset) == 1
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 1
     assert (log.state.explained_to, log.state.due_ms) == (16, 0)
 
 
@@ -117,9 +117,9 @@ def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can
 def test_rule_36_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
     log = filled(FakeFileSystem())
     log.applies_retention = False
-    assert delete_old_segments(log, NOW_MS, log.log_end_offset) == 0
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0
     log.advance_log_start_to(Offset(9))
-    assert (delete_old_segments(log, NOW_MS, log.log_end_offset), log.log_start_offset) == (2, 9)
+    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset), log.log_start_offset) == (2, 9)
     log.advance_log_start_to(Offset(20))
-    assert (delete_old_segments(log, NOW_MS, log.log_end_offset), log.size_bytes) == (3, 0)
-    assert delete_old_segments(log, NOW_MS, log.log_end_offset) == 0
+    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset), log.size_bytes) == (3, 0)
+    assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0

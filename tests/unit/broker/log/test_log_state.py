@@ -8,7 +8,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.state_file import STATE_FILE, Doubt, FoundState, read_state
 from klamm.proto.identifiers import Offset
 
@@ -55,7 +55,7 @@ def test_rule_36_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
     for _ in range(20):
         append(log, b"v" * 20)
     disk.capacity, disk.overwrites_in_place = 0, overwrites_in_place
-    assert delete_old_segments(log, NOW_MS, Offset(12)) == 3
+    assert delete_expired_segments(log, NOW_MS, Offset(12)) == 3
     assert read_state(disk, DIRECTORY).stored.log_start_offset == (12 if overwrites_in_place else 0)
 
 
@@ -111,13 +111,13 @@ def test_a_change_that_a_full_disk_did_not_take_is_written_by_the_next_flush(is_
     log = new_log(disk)
     append(log, b"v")
     disk.capacity, disk.overwrites_in_place = 0, False
-    log.state.store_if_space(log.state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
+    log.state.store_if_space(log.state.stored._replace(doubt=Doubt.STALE_SEGMENTS))
     disk.heal()
     if is_closed:
         log.close()
     else:
         run_in_line(log.flush())
-    assert log.state.has_old_segments and disk.files[STATE].durable == log.state.stored.encode()
+    assert log.state.has_stale_segments and disk.files[STATE].durable == log.state.stored.encode()
 
 
 @pytest.mark.parametrize("is_state_lost", [False, True])

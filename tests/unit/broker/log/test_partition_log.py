@@ -16,7 +16,7 @@ from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_l
 from harness.record_batches import record_batch
 from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments, pass_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments, pass_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
@@ -355,10 +355,10 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    assert pass_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
+    assert pass_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
     log.state.sync()  # housekeeping does this in a thread
     syncs = disk.syncs
-    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
+    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
     assert log.advance_log_start_to(Offset(35))
     assert log.epoch_cache.entries[0] == (8, 35)
     assert disk.syncs == syncs
@@ -457,7 +457,7 @@ def test_rule_14_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
     log.flusher.flush_now(log.log_end_offset)
-    delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30))
+    delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30))
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
     before, entries = content(log), log.epoch_cache.entries

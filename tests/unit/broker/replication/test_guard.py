@@ -101,7 +101,7 @@ def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
     log = partition(cluster, number).log
     log.advance_log_start_to(Offset(offset))
     log.state.explained_to = 0
-    log.internals.old_segments.drop(sum(end <= offset for end in log.segments.ends(log.log_end_offset)))
+    log.internals.inactive_segments.drop(sum(end <= offset for end in log.segments.ends(log.log_end_offset)))
     log.state.store_log_start(log.log_start_offset)
 
 

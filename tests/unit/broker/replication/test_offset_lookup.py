@@ -14,7 +14,7 @@ import pytest
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
 from klamm.broker.replication.batches import batch_search
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
@@ -186,7 +186,7 @@ def test_records_are_as_old_as_they_are_whose_producer_set_no_max_timestamp(tmp_
 
     async def test(broker: OneBroker) -> None:
         log = replica(broker).log
-        assert delete_old_segments(log, due_ms, log.log_end_offset) == 0
-        assert delete_old_segments(log, due_ms + retention_ms, log.log_end_offset) == 1
+        assert delete_expired_segments(log, due_ms, log.log_end_offset) == 0
+        assert delete_expired_segments(log, due_ms + retention_ms, log.log_end_offset) == 1
 
     run(tmp_path, test, batch(1, FIRST_MS), lying_batch(timestamps=due_ms - 1, max_timestamp=-1))

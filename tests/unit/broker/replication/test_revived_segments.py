@@ -205,7 +205,7 @@ def test_rule_41_old_files_under_every_log_stay() -> None:
         await story.begin((1, 2))
         for number in (1, 2):
             state = partition(cluster, number).log.state
-            state.store_if_space(state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
+            state.store_if_space(state.stored._replace(doubt=Doubt.STALE_SEGMENTS))
             await story.broker(number).stop()
         for number in (1, 2):
             await story.broker(number).start()
@@ -228,7 +228,7 @@ def test_rule_41_a_full_copy_of_a_log_with_old_files_does_not_take_over() -> Non
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1,))
         story.write(b"late", b"value")
         state = partition(cluster, 1).log.state
-        state.store_if_space(state.stored._replace(doubt=Doubt.OLD_SEGMENTS))
+        state.store_if_space(state.stored._replace(doubt=Doubt.STALE_SEGMENTS))
         await story.broker(1).stop()
         story.broker(2).disk.lose_folder("/broker-2/t-0")
         for number in (1, 2):

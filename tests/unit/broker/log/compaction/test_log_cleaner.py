@@ -26,7 +26,7 @@ from harness.keyed_logs import (
 from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
@@ -400,7 +400,7 @@ def test_deleted_records_do_not_come_back_and_their_segments_go() -> None:
     disk.log.advance_log_start_to(Offset(50))
     assert disk.clean()
     assert all(record.offset >= 50 for record in records(disk.log))
-    delete_old_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset)
+    delete_expired_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset)
     first, second = list(disk.log.segments)[:2]
     assert first.base_offset <= 50 < second.base_offset
     assert disk.log.log_start_offset == 50  # and the age of records does not count
@@ -416,7 +416,7 @@ def test_compact_and_delete_does_both() -> None:
     count, end = disk.log.segment_count - 2, disk.log.segments.active.base_offset
     last = list(disk.log.segments)[count]
     now_ms = last.largest[0] + 1_000
-    assert delete_old_segments(disk.log, now_ms, disk.log.log_end_offset) == count
+    assert delete_expired_segments(disk.log, now_ms, disk.log.log_end_offset) == count
     assert disk.log.log_start_offset == last.base_offset < end
     check_invariants(disk.log)
 
@@ -652,7 +652,7 @@ def apply(change: str, disk: CleanedDisk, bases: list[int]) -> None:
         disk.log.truncate_fully_and_start_at(Offset(1_000))
     elif change == "retain":
         disk.log.advance_log_start_to(Offset(bases[2]))
-        delete_old_segments(disk.log, 0, disk.log.log_end_offset)
+        delete_expired_segments(disk.log, 0, disk.log.log_end_offset)
     elif change == "delete":
         disk.manager.delete(KEY)
     else:

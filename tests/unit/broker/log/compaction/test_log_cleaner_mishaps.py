@@ -22,7 +22,7 @@ from harness.keyed_logs import (
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.compaction.offset_map import OffsetMap
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
@@ -191,7 +191,7 @@ def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
 
     def meanwhile(cleaning: Cleaning, *arguments: Any) -> OffsetMap:
         offsets = map_offsets(cleaning, *arguments)
-        delete_old_segments(disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset)
+        delete_expired_segments(disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset)
         return offsets
 
     monkeypatch.setattr(Cleaning, "map_offsets", meanwhile)

@@ -17,7 +17,7 @@ from harness.several_disks import KEY, NAME, filled, opened, places, registered,
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import ErrorCode
@@ -55,7 +55,7 @@ def texts_in(log: PartitionLog) -> Iterator[str]:
             left += gc.get_referents(each)
 
 
-def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_old_segments() -> None:
+def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segments() -> None:
     async def main(_: object) -> None:
         disk = FakeFileSystem()
         dirs = registered(disk)
@@ -69,7 +69,7 @@ def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_old_seg
                 filled(dirs, 1, epoch=step // 10)
             if step == 4:
                 log.advance_log_start_to(Offset(12))
-                assert delete_old_segments(log, 0, Offset(12))
+                assert delete_expired_segments(log, 0, Offset(12))
 
         assert dirs.move(NAME, "/b") is ErrorCode.NONE
         await attempt(dirs, use)

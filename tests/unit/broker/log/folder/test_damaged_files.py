@@ -22,7 +22,7 @@ from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.scrub import check_small_files, scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
@@ -397,7 +397,7 @@ def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
     disk = stopped(stop)
     log = opened(disk).logs[KEY]
     log.advance_log_start_to(Offset(base_of(segments_of(disk, "t")[2])))
-    assert delete_old_segments(log, 0, log.log_end_offset) == 2
+    assert delete_expired_segments(log, 0, log.log_end_offset) == 2
     disk.crash()
     again = opened(disk).logs[KEY]
     assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
@@ -420,7 +420,7 @@ def test_rule_40_a_log_without_records_keeps_its_epoch() -> None:
     manager = opened(disk)
     log = manager.logs[KEY]
     log.advance_log_start_to(log.log_end_offset)
-    delete_old_segments(log, 0, log.log_end_offset)
+    delete_expired_segments(log, 0, log.log_end_offset)
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
     assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)

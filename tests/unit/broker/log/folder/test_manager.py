@@ -724,7 +724,7 @@ def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
         disk, clock = place
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
         manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(log_retention, "pass_old_segments", lambda *_: 1 // 0)
+        monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_: 1 // 0)
         manager.start(lambda _: Offset(0))
         await asyncio.sleep(0)
         clock.advance(2_000)
@@ -742,7 +742,7 @@ def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monkeypatch
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
         manager.create("t", TOPIC_ID, 0, CONFIG)
         monkeypatch.setattr(
-            log_retention, "pass_old_segments", lambda *_: invariant(False, "there is a log that is none")
+            log_retention, "pass_expired_segments", lambda *_: invariant(False, "there is a log that is none")
         )
         errors: list[Exception] = []
         manager.start(lambda _: Offset(0), on_fatal=errors.append)

@@ -304,7 +304,7 @@ def test_rule_41_segments_from_before_a_join_stay_and_are_marked_as_old(stop: st
         folder.restart(lambda _, changes=changes: changes, stop)  # type: ignore[misc]
         log = folder.log()
         assert (content(log), set_aside(folder.disk), ranges(log)) == (expected, [], [])
-        assert (log.state.has_old_segments, log.compaction.cleaned_to) == (True, 0)
+        assert (log.state.has_stale_segments, log.compaction.cleaned_to) == (True, 0)
 
 
 def with_old_files(what: str) -> Folder:
@@ -327,12 +327,12 @@ def with_old_files(what: str) -> Folder:
 
 
 @pytest.mark.parametrize("what", ["segments", "all files", "segments, and no state file"])
-def test_rule_41_a_start_that_is_killed_at_any_step_does_not_forget_old_segments(what: str) -> None:
+def test_rule_41_a_start_that_is_killed_at_any_step_does_not_forget_stale_segments(what: str) -> None:
     folder = with_old_files(what)
     stopped = folder.disk.copy()
     folder.start()
     expected = folder.log().state.stored
-    assert folder.log().state.has_old_segments
+    assert folder.log().state.has_stale_segments
     for changes in count():
         folder.disk = stopped.copy()
         folder.disk.changes_until_kill = changes

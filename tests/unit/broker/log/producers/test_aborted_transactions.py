@@ -12,7 +12,7 @@ from harness.committed_reader import read_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, append, end, new_log, reopened, write
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.producers.open_transactions import AbortMarker
@@ -89,7 +89,7 @@ def test_each_segment_has_its_own_and_loses_it_with_retention() -> None:
     assert set(indexes(disk)) <= set(bases)
     assert sum(map(len, indexes(disk).values())) == 40 * 34
     log.advance_log_start_to(Offset(bases[9]))
-    delete_old_segments(log, 0, log.log_end_offset)
+    delete_expired_segments(log, 0, log.log_end_offset)
     assert min(indexes(disk)) >= bases[9]
     log.truncate_fully_and_start_at(Offset(7))
     assert not indexes(disk)

@@ -14,7 +14,7 @@ from harness.record_batches import record_batch
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.broker.log.errors import CorruptFileError
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.producers import producer_state
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER, ProducerStates
 from klamm.proto.errors import InvalidProducerEpochError, InvalidRecordError, OutOfOrderSequenceNumberError
@@ -313,7 +313,7 @@ def test_rule_17_retention_forgets_no_producer() -> None:
     log = new_log(FakeFileSystem())
     for number in range(30):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10, timestamp=number)
-    assert delete_old_segments(log, 10**15, Offset(30)) > 3
+    assert delete_expired_segments(log, 10**15, Offset(30)) > 3
     assert log.log_start_offset == 30
     with pytest.raises(OutOfOrderSequenceNumberError):
         append(log, b"gap", producer_id=0, base_sequence=11)
@@ -354,7 +354,7 @@ def test_rule_17_without_a_snapshot_what_retention_took_may_have_held_any_produc
     log = new_log(disk)
     for number in range(30):
         append(log, b"%d" % number, producer_id=4, base_sequence=number)
-    delete_old_segments(log, 10**15, Offset(20))
+    delete_expired_segments(log, 10**15, Offset(20))
     assert log.segments.base_offset > 0
     log.close()
     if not snapshots:

@@ -6,7 +6,7 @@ import pytest
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from klamm.broker.log.copy_source import producers_at
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.proto.identifiers import Offset
 
 TIERED = LogConfig(segment_bytes=100, retention_ms=None, retention_bytes=0, is_tiered=True)
@@ -26,6 +26,6 @@ def test_segments_stay_until_an_intact_snapshot_has_their_producers(is_missing: 
 
     for uploaded_below, deleted in ((1, 0), (2, 2)):
         log.uploaded_below = Offset(uploaded_below)
-        count = delete_old_segments(log, 2_000, log.log_end_offset)
+        count = delete_expired_segments(log, 2_000, log.log_end_offset)
         assert sorted(run_in_line(producers_at(log, uploaded_below))) == list(range(uploaded_below))
         assert count == deleted

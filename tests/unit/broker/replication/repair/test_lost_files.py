@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
-from klamm.broker.log.log_retention import delete_old_segments
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset
@@ -104,8 +104,8 @@ def test_rule_40_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
         log.advance_log_start_to(Offset(COUNT))
         lose(replicas, FOLDER)
         with suppress(KafkaStorageError):
-            delete_old_segments(log, now_ms, Offset(COUNT))
-        delete_old_segments(log, now_ms, Offset(COUNT))
+            delete_expired_segments(log, now_ms, Offset(COUNT))
+        delete_expired_segments(log, now_ms, Offset(COUNT))
         assert (log.segments.base_offset, log.failure) == (COUNT, None)
 
     simulated(test)

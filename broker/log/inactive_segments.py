@@ -27,8 +27,8 @@ _DESCRIPTOR_WAITS_MAX: Final = 60
 """Seconds that a swap waits for a descriptor before it counts as failed."""
 
 
-class OldSegments:
-    """One per log."""
+class InactiveSegments:
+    """Changes the segments before the active one. Each log has one instance."""
 
     def __init__(
         self,
@@ -86,7 +86,7 @@ class OldSegments:
             if self._swap is not swap:
                 return False
             # A power cut may bring back an old summary beside the new segment. Nothing is awaited between this and the
-            # switch, so no old segment can get a summary of the new generation.
+            # switch, so no replaced segment can get a summary of the new generation.
             self._state.begin_generation()
             self._reader.forget_positions()
             self.deleted_files += swap.switch()
