@@ -61,7 +61,7 @@ class DynamicConfig:
         """The names of the stored settings that are not in force."""
 
     async def check(self, settings: Mapping[str, str]) -> None:
-        """Changes nothing.
+        """Checks dynamic settings without applying them.
 
         :raises KafkaConfigurationError: the broker could not run with these dynamic settings
         """

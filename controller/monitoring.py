@@ -115,7 +115,7 @@ class ControllerMetrics:
         return gauge("klamm_voter_behind_seconds", "How long ago a controller had the whole Raft log.", *samples)
 
     def _append_rate(self) -> float:
-        """Entries per second since the last call, but over at least a second."""
+        """Returns the entries per second since the last call, but over at least a second."""
         now_s = time.monotonic()
         index = self._raft.last_index
         if now_s - self._measured_s >= _PERIOD_S:

@@ -96,7 +96,7 @@ def without_authority(tokens: tuple[str, ...]) -> NodeProtection:
 
 
 def stores_for_nobody() -> TlsFiles:
-    """Stores for a listener that has to stay closed. They trust only a key that never leaves this process."""
+    """Returns stores that keep a listener closed. They trust only a key that never leaves this process."""
     return TlsFiles(_own_key().files.key_store, _own_key().files.key_store)
 
 

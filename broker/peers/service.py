@@ -52,7 +52,7 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
         self._closing.set()
 
     async def respond(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
-        """Raises nothing: a failure is in the response."""
+        """Answers a forwarded request. A failure is reported in the response, and not raised."""
         content = request.WhichOneof("content") or ""
         try:
             if content not in self.handlers:

@@ -279,7 +279,10 @@ class LeaderReplica:
             self._host.unsettled(self)
 
     def _note_unflushed(self) -> None:
-        """Consumers must not act on a record that flush.messages applies to while a power failure can take it back."""
+        """Holds the high watermark at the recovery point while the log owes a flush.
+
+        Consumers must not act on a record that flush.messages applies to while a power failure can take it back.
+        """
         self.state.unflushed_offset = self._log.recovery_point if self._log.owes_flush else None
 
     def flushed(self) -> None:

@@ -89,7 +89,10 @@ def _fate(name: str, definition: ConfigDefinition) -> Ignored | Refused | None:
 
 
 def _is_optional_in_kafka(name: str, definition: ConfigDefinition) -> bool:
-    """Templates leave such a setting empty to say that it has no value."""
+    """Returns True for a setting of Kafka that has no value by default.
+
+    Templates leave such a setting empty to say that it has no value.
+    """
     return name in KAFKA_BROKER_SETTINGS and name in definition.keys and definition.keys[name].default in (None, ())
 
 

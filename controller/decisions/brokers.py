@@ -132,7 +132,10 @@ def _worker_of(command: command_pb2.RegisterBrokerCommand) -> BrokerId | None:
 def _worker_error(
     image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None
 ) -> ItemError | None:
-    """Replicas were placed by what is known of their brokers, so no registration may change that (rule 30)."""
+    """Returns an error if a registration contradicts what is known of the broker and its workers.
+
+    Replicas were placed by what is known of their brokers, so no registration may change that (rule 30).
+    """
     broker_id = BrokerId(command.broker_id)
     worker_of = _worker_of(command)
     problem = None

@@ -93,7 +93,10 @@ class LiveBrokers:
         return partition.leader in self.active and all(replica in self.broker_epochs for replica in holders)
 
     def node_count(self, replicas: Sequence[BrokerId]) -> int:
-        """Workers of one broker count once. Two of them hold a partition while it moves between them (rule 30)."""
+        """Returns the number of nodes that hold these replicas.
+
+        Workers of one broker count once. Two of them hold a partition while it moves between them (rule 30).
+        """
         return len({self.workers.get(replica, replica) for replica in replicas}) if self.workers else len(replicas)
 
     def with_active(self, broker_id: BrokerId) -> LiveBrokers:

@@ -456,7 +456,7 @@ class RaftCore:
         return [*self._folder.repair(), *([SnapshotStore.FILE_NAME] if self._snapshots.repair() else [])]
 
     def take_role_changes(self) -> list[tuple[RaftRole, int]]:
-        """Changes of (role, term) since the last call, in order."""
+        """Returns the changes of (role, term) since the last call, in order."""
         events, self._events = self._events, []
         return events
 

@@ -364,7 +364,7 @@ class RaftNode:
         return self._core.participants if self._core else ()
 
     def lag_of(self, node_id: NodeId) -> int | None:
-        """Entries that a node lacks; None unless this node leads."""
+        """Returns the number of entries that a node lacks; None unless this node leads."""
         return self._core.lag_of(node_id) if self._core else None
 
     def times_of(self, node_id: NodeId, *, is_observer: bool = False) -> tuple[int | None, int | None]:

@@ -106,7 +106,7 @@ class RaftReconfiguration(LibraryNames):
         }
 
     def _count(self, voters: VoterSet) -> None:
-        """Majorities are of these voters from now on."""
+        """Counts majorities among these voters from now on."""
         before, self.voters = self.voters, voters
         others = {self._node_of(node_id) for node_id in voters.voters if node_id != self._self_id}
         gone = self._other_nodes - others

@@ -161,7 +161,7 @@ class LeaderSession:
         return ahead <= len(self._partitions) + AHEAD_POSITIONS_MAX
 
     def receive(self, request: ReplicaFetchRequest) -> None:
-        """Positions and credit from the follower."""
+        """Takes the positions and the credit that the follower has sent."""
         self._credit_bytes += request.credit_bytes
         now_ms = self._clock.monotonic_ms()
         was_unanswered = bool(self._unanswered)
@@ -268,7 +268,7 @@ class LeaderSession:
             partition.leader.armed.pop(self, None)
 
     def metadata_changed(self) -> None:
-        """Positions that were ahead of this broker's metadata may be understood now."""
+        """Looks again at the positions that were ahead of this broker's metadata."""
         now_ms = self._clock.monotonic_ms()
         for key in tuple(self._ahead):
             del self._ahead[key]

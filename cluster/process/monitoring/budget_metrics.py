@@ -10,7 +10,10 @@ from .metrics import Family, Sample, counter, gauge, label
 
 
 def budget_families(budgets: Sequence[Budget[Any]]) -> Iterator[Family]:
-    """Users are not among the labels, because clients could invent any number of them. The log names them."""
+    """Yields the metrics of the buffers for clients.
+
+    Users are not among the labels, because clients could invent any number of them. The log names them.
+    """
     named = [(budget, label("buffer", budget.name)) for budget in budgets]
     used = (Sample(budget.total, name) for budget, name in named)
     yield gauge("klamm_client_buffer_used", "What clients hold of a buffer, in bytes or as a number.", *used)
