@@ -66,6 +66,7 @@ class Group:
         Markers at the end of a log need no commit, nor do aborted records if the consumers skip them. While a
         transaction is open there, the group is not caught up.
 
+        Name the topics if the program also subscribes to one in which it never commits, such as a changelog.
         `partitions` is for consumers that use `assign()` and read only some.
 
         :raises WaitTimeoutError: names the partitions that are behind, and the state of the group
@@ -86,11 +87,12 @@ class Group:
                 for partition in self._partitions_of(names)
                 if partitions is None or partition.partition in partitions
             ]
-            behind = [
-                f"{partition}: {reason}{_unassigned(group, partition)}"
+            lagging = {
+                partition: reason
                 for partition in chosen
                 if (reason := self._behind(partition, committed.get(partition))) is not None
-            ]
+            }
+            behind = [f"{partition}: {reason}{_unassigned(group, partition)}" for partition, reason in lagging.items()]
             required = topics if chosen else sorted(names)
             behind += [f"there is no topic {name!r}" for name in required if described(self._client, name) is None]
             missing = set(partitions or ()) - {partition.partition for partition in chosen} if names else ()
@@ -100,7 +102,8 @@ class Group:
                 return None
             if len(behind) > _PARTITIONS_SHOWN_MAX:
                 behind[_PARTITIONS_SHOWN_MAX:] = [f"{len(behind) - _PARTITIONS_SHOWN_MAX} more partitions"]
-            return NotYet("; ".join((*behind, self._state(group), last_commit.describe(committed))))
+            advice = [] if topics else _advice_on_inputs(names, {partition.topic for partition in lagging}, committed)
+            return NotYet("; ".join((*behind, self._state(group), last_commit.describe(committed), *advice)))
 
         self._client.waits.wait_for(look, f"group {self.name!r} to catch up", timeout_s, commits.await_next)
 
@@ -343,6 +346,16 @@ def partition_of(group: str, partition_count: int) -> int:
     for index in range(0, len(data), 2):
         code = (31 * code + int.from_bytes(data[index : index + 2])) % 2**32
     return min(code, 2**32 - code) % 2**31 % partition_count
+
+
+def _advice_on_inputs(topics: set[str], lagging: set[str], committed: dict[TopicPartition, int]) -> list[str]:
+    """Advises naming the input topics if the group is behind in one of several, and has committed no record of it."""
+    uncommitted = lagging - {partition.topic for partition, offset in committed.items() if offset > 0}
+    if not uncommitted or len(topics) == 1:
+        return []
+    suspects = " or ".join(map(repr, sorted(uncommitted)))
+    inputs = ", ".join(f'"{topic}"' for topic in sorted(topics - uncommitted)) or "..."
+    return [f"if the program never commits in {suspects}, as in a changelog, name its inputs: wait_caught_up({inputs})"]
 
 
 def _members(count: int) -> str:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
-from klamm.client import Admin, Consumer, KafkaError, Producer, TopicPartition
+from klamm.client import Admin, Consumer, KafkaError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.testing import Kit, WaitTimeoutError
 
 pytestmark = pytest.mark.integration
@@ -187,3 +187,16 @@ def test_the_twins_let_other_tasks_run_and_can_be_cancelled(klamm: Kit) -> None:
 
     asyncio.run(main())
     klamm.wait_until(lambda: "klamm-testing-wait" not in [thread.name for thread in threading.enumerate()])
+
+
+def test_a_wait_for_a_topic_without_commits_advises_naming_the_inputs(klamm: Kit) -> None:
+    klamm.topic("orders").seed([1])
+    changelog = klamm.topic("changelog")
+    billing = klamm.group("billing")
+    with consumer_of("orders", "changelog") as consumer:
+        next(consumer)
+        consumer.commit({TopicPartition("orders", 0): OffsetAndMetadata(1)})
+        changelog.seed([1])
+        with pytest.raises(WaitTimeoutError, match=r'wait_caught_up\("orders"\)'):
+            billing.wait_caught_up(timeout_s=0)
+        billing.wait_caught_up("orders")
