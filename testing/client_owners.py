@@ -28,6 +28,15 @@ class _Connection(NamedTuple):
     port: int | None
 
 
+class Transaction(NamedTuple):
+    """A transaction that has not ended."""
+
+    transactional_id: str
+    started_ms: int
+    timeout_ms: int
+    producer_id: int
+
+
 class ClientOwners:
     """The owners of clients. Silence alone never makes a client count as dead."""
 
@@ -84,15 +93,17 @@ class ClientOwners:
         members = ((group, member_id) for look in looks for group, member_id, *_ in look["coordinated"])
         return [member for member in members if member in self._died_s]
 
-    def dead_transactions(self, looks: Looks, timeout_ms_max: int) -> dict[str, int]:
-        """Returns the start timestamp of each transaction that a dead producer has left open, by transactional id."""
-        return {
-            name: started_ms
-            for look in looks
-            for name, started_ms, timeout_ms in look["transactions"]
-            if timeout_ms <= timeout_ms_max
-            if look["monotonic_s"] - (look["now_ms"] - started_ms) / 1000 <= self._died_s.get(name, -math.inf)
-        }
+    def dead_transactions(self, looks: Looks, timeout_ms_max: int) -> dict[Transaction, float]:
+        """Returns the transactions that dead producers have left open, each with the time at which it times out."""
+        deadlines = {}
+        for look in looks:
+            for row in look["transactions"]:
+                transaction = Transaction(*row)
+                started_s = look["monotonic_s"] - (look["now_ms"] - transaction.started_ms) / 1000
+                died_s = self._died_s.get(transaction.transactional_id, -math.inf)
+                if started_s <= died_s and transaction.timeout_ms <= timeout_ms_max:
+                    deadlines[transaction] = started_s + transaction.timeout_ms / 1000
+        return deadlines
 
     def _note_takeovers(self, looks: Looks) -> None:
         """Forgets the owner of each transactional id that a new producer has initialized."""

@@ -317,9 +317,9 @@ class Kit(Assertions):
         `command` is a list, or a text that is split as a shell would. "python" is the Python of the test.
 
         With `restart`, it is started again when it crashes, and the explorer may kill it. Its group sessions end with
-        each crash, and so do open transactions with a timeout of at most a minute. Three crashes in a row with no fault
-        between them end the test's waits with its last output. Without `restart` the first does, unless the test takes
-        the exit code with `wait`.
+        each crash, but its transaction stays open for a while, as docs/testing/time.md describes. Three crashes in a
+        row with no fault between them end the test's waits with its last output. Without `restart` the first does,
+        unless the test takes the exit code with `wait`.
 
         :raises ProgramError: there is no such command or folder
         """

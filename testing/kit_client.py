@@ -10,7 +10,7 @@ import threading
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Unpack
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
 
 from ..client.admin import Admin
 from ..client.config import admin_config
@@ -54,6 +54,12 @@ class LogBounds(NamedTuple):
     log_end_offset: int
 
 
+class Reveal(Protocol):
+    """The signature of `ProgramSessions.reveal`."""
+
+    def __call__(self, partition: TopicPartition, can_wait: bool) -> bool: ...
+
+
 class KitClient:
     """Connects at its first use, and again after `close`. Several threads may use it."""
 
@@ -63,6 +69,8 @@ class KitClient:
         self.bad_records = BadRecords(partial(self.write, timeout_s=WAIT_SECONDS_MAX))
         self.registry = KitRegistry(cluster)
         self.schemas = RecordSchemas(self.registry)
+        self.reveal: Reveal = lambda partition, can_wait: False
+        """Aborts the transactions of dead programs that hide records. The kit's `Programs` set it."""
         self._lock = threading.Lock()
         self._admin: Admin | None = None
         self._brokers: ClusterClient | None = None
@@ -111,23 +119,36 @@ class KitClient:
 
         :raises KafkaError: the leader does not answer
         """
-        wanted = pb.PartitionFetchRequest(
-            topic=partition.topic,
-            partition=partition.partition,
-            current_leader_epoch=NONE_ID,
-            last_fetched_epoch=NONE_ID,
-            fetch_offset=offset,
-            partition_max_bytes=_FETCH_BYTES,
-        )
-        level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
-        request = pb.FetchRequest(max_bytes=_FETCH_BYTES, isolation_level=level, partitions=[wanted])
-        [fetched] = self._call_leader(partition, "Fetch", request).partitions
+        fetched = self._fetch(partition, offset, committed=committed)
         if fetched.error_code and offset < (start := self.bounds(partition).log_start_offset):
             return [], start  # retention has deleted the records in the meantime
         _check(fetched, partition)
         end = max((header.next_offset for _, header in batches(fetched.records)), default=offset)
         records = _records(partition, fetched, self.schemas.decode)
         return [record for record in records if record.offset >= offset], end
+
+    def hiding_producers(self, partition: TopicPartition) -> set[int]:
+        """Returns the ids of the producers whose open transactions have finished writes of others behind them.
+
+        :raises KafkaError: the leader does not answer
+        """
+        bounds = self.bounds(partition)
+        offset = max(bounds.last_stable_offset, bounds.log_start_offset)
+        open_ids: set[int] = set()
+        hiding_ids: set[int] = set()
+        while offset < bounds.high_watermark:
+            fetched = self._fetch(partition, offset, committed=False)
+            _check(fetched, partition)
+            if not fetched.records:
+                break
+            for _, header in batches(fetched.records):
+                if header.is_transactional and not header.is_control:
+                    open_ids.add(header.producer_id)
+                else:
+                    open_ids.discard(header.producer_id)
+                    hiding_ids = set(open_ids)
+                offset = header.next_offset
+        return hiding_ids
 
     def write(self, topic: str, seeds: Sequence[Seed], *, aborted: bool, timeout_s: float) -> list[RecordMetadata]:
         """Writes records, and returns when consumers can read them.
@@ -187,6 +208,20 @@ class KitClient:
         [coordinator] = loop_thread().run(ask()).coordinators
         _check(coordinator, f"group {group!r}")
         return int(coordinator.port)
+
+    def _fetch(self, partition: TopicPartition, offset: int, *, committed: bool) -> Any:
+        wanted = pb.PartitionFetchRequest(
+            topic=partition.topic,
+            partition=partition.partition,
+            current_leader_epoch=NONE_ID,
+            last_fetched_epoch=NONE_ID,
+            fetch_offset=offset,
+            partition_max_bytes=_FETCH_BYTES,
+        )
+        level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
+        request = pb.FetchRequest(max_bytes=_FETCH_BYTES, isolation_level=level, partitions=[wanted])
+        [fetched] = self._call_leader(partition, "Fetch", request).partitions
+        return fetched
 
     def _call_leader(self, partition: TopicPartition, name: str, request: Any) -> Any:
         async def call() -> Any:

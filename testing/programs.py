@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
 from ..deploy.machine.errors import DeployError
 from ..faults.seen_request import SeenRequest
+from ..proto.identifiers import TopicPartition
 from .kit_client import KitClient
-from .process_tree import ports_of
 from .program import Command, Program, ProgramError
 from .program_sessions import ProgramSessions
 
@@ -25,6 +24,7 @@ class Programs:
         self.all: list[Program] = []
         self._kept: list[Program] = []
         client.waits.checks.append(self._check)
+        client.reveal = self._reveal
 
     def run(
         self, command: Command, *, restart: bool, env: Mapping[str, object] | None, cwd: str | os.PathLike[str] | None
@@ -43,7 +43,7 @@ class Programs:
             fault_hits=self._fault_hits,
         )
         if self._sessions is None and self._client.cluster.layout.is_testing:
-            self._sessions = ProgramSessions(self._client.cluster, self._pids_by_port)
+            self._sessions = ProgramSessions(self._client, self._ports_by_pid)
         program.start()
         self.all = [*self.all, program]
         return program
@@ -104,6 +104,8 @@ class Programs:
         __tracebackhide__ = True
         for program in self.all:
             program.check()
+        if (sessions := self._sessions) is not None:
+            sessions.note_poll()
 
     def _fault_hits(self) -> int:
         try:
@@ -115,10 +117,9 @@ class Programs:
         if (sessions := self._sessions) is not None:
             sessions.end_those_of(pid)
 
-    def _pids_by_port(self) -> dict[int, int]:
-        """Returns the process of each connection that the test itself or one of its programs has."""
-        ports_by_pid = {pid: program.ports() for program in self.all if (pid := program.pid) is not None}
-        ports_by_pid[os.getpid()] = ports_of(os.getpid())
-        # Connections to different brokers can have the same local port, which then identifies nobody.
-        users = Counter(port for ports in ports_by_pid.values() for port in ports)
-        return {port: pid for pid, ports in ports_by_pid.items() for port in ports if users[port] == 1}
+    def _reveal(self, partition: TopicPartition, can_wait: bool) -> bool:
+        sessions = self._sessions
+        return sessions is not None and sessions.reveal(partition, can_wait)
+
+    def _ports_by_pid(self) -> dict[int, set[int]]:
+        return {pid: program.ports() for program in self.all if (pid := program.pid) is not None}

@@ -117,7 +117,7 @@ class Topic:
         """Returns the records that the topic has now, by partition and offset. It does not wait for further ones.
 
         Records of aborted transactions are left out, and an open one hides all from its first record on, unless
-        `isolation_level` is "read_uncommitted".
+        `isolation_level` is "read_uncommitted". If a dead program's transaction hides records, it is aborted first.
         """
         __tracebackhide__ = True
         reader = TopicReader(self._client, self.name, isolation_level)
@@ -140,7 +140,7 @@ class Topic:
             raise ValueError(f"a wait for {count} records would end at once; use records() to see what is there")
         if inspect.iscoroutinefunction(where):
             raise TypeError("`where` must be an ordinary function: the result of an async one is always true")
-        reader = TopicReader(self._client, self.name, isolation_level)
+        reader = TopicReader(self._client, self.name, isolation_level, reveals=False)
 
         def look() -> list[Record] | NotYet:
             records = reader.read()
@@ -149,6 +149,7 @@ class Topic:
             matching = records if where is None else [record for record in records if where(record)]
             if len(matching) >= count:
                 return matching
+            reader.reveal_after_takeover()
             seen = f"{len(records)} in the topic" + ("" if where is None else f", {len(matching)} of them matching")
             if scheduled := self._client.admin.count_scheduled([self.name]):
                 seen += f"; {scheduled} scheduled: call klamm.time.advance to make them due"
@@ -240,11 +241,13 @@ class AsyncTopic(Twin[Topic]):
 class TopicReader:
     """Reads a topic to its end, again and again, and fetches each record once."""
 
-    def __init__(self, client: KitClient, name: str, isolation_level: IsolationLevel) -> None:
+    def __init__(self, client: KitClient, name: str, isolation_level: IsolationLevel, *, reveals: bool = True) -> None:
+        """Creates a reader. With `reveals`, each read aborts the transactions of dead programs that hide records."""
         if isolation_level not in ("read_committed", "read_uncommitted"):
             raise ValueError(f'isolation_level must be "read_committed" or "read_uncommitted", not {isolation_level!r}')
         self._client = client
         self._name = name
+        self._reveals = reveals
         self._committed = isolation_level == "read_committed"
         self._records: dict[TopicPartition, list[Record]] = {}
         self._positions: dict[TopicPartition, int] = {}
@@ -266,6 +269,11 @@ class TopicReader:
         self._ends.clear()
         return [record for partition in partitions for record in self._records[partition]]
 
+    def reveal_after_takeover(self) -> None:
+        """Aborts the dead programs' transactions that have cut the last read short, if their successors are at work."""
+        for partition in self._open:
+            self._client.reveal(partition, can_wait=True)
+
     def remarks(self) -> list[str]:
         """Describes what hides records from the reader, such as an open transaction."""
         return [f"an open transaction hides {name} from offset {offset} on" for name, offset in self._open.items()]
@@ -277,6 +285,8 @@ class TopicReader:
             return NotYet(f"{partition}: the replicas have {bounds.high_watermark} of {end} records")
         self._open.pop(partition, None)
         if self._committed and bounds.last_stable_offset < end:
+            if self._reveals and self._client.reveal(partition, can_wait=False):
+                return NotYet(f"{partition}: the transaction of a dead program is being aborted")
             if (ending := self._client.look_for_markers()) is not None:
                 return ending
             if (stable := self._client.bounds(partition).last_stable_offset) < end:

@@ -111,6 +111,8 @@ class TimeCommands:
         return {
             **report,
             "coordinated": self._groups.members(),
+            "sessions": self._groups.sessions(),
+            "is_rebalancing": self._groups.is_rebalancing(),
             "transactions": open_transactions(self._transactions),
             "monotonic_s": self._clock.monotonic_ms() / 1000,
             **self._progress([]),
@@ -231,10 +233,10 @@ def age_transactions(coordinator: TransactionCoordinator, advances: Advances, de
     return waiting
 
 
-def open_transactions(coordinator: TransactionCoordinator) -> list[tuple[str, int, int]]:
-    """Returns the transactional id, the start timestamp and the timeout of each transaction that has not ended."""
+def open_transactions(coordinator: TransactionCoordinator) -> list[tuple[str, int, int, int]]:
+    """Returns the transactional id, start timestamp, timeout and producer id of each transaction that has not ended."""
     return [
-        (entry.key, metadata.started_ms, metadata.timeout_ms)
+        (entry.key, metadata.started_ms, metadata.timeout_ms, metadata.producer_id)
         for shard in coordinator.shards()
         for entry in shard.entries.values()
         if (metadata := entry.machine.metadata) is not None and metadata.started_ms is not None

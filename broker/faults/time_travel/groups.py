@@ -12,7 +12,7 @@ from ...groups.classic.group import ClassicGroup
 from ...groups.classic_lookup import group_with_members
 from ...groups.coordinator import GroupCoordinator
 from ...groups.group import MemberTimeouts
-from ...groups.group_request import LeaveRequest, LeavingMember
+from ...groups.group_request import GroupState, LeaveRequest, LeavingMember
 from ...groups.offset_removal import OffsetRemoval
 from ...groups.shard import GroupEntry, GroupShard
 from .advances import Advances, MemberKey
@@ -42,6 +42,19 @@ class GroupTimeTravel:
             for shard, entry in self._entries()
             for member in _timeouts(shard, entry)
         ]
+
+    def sessions(self) -> list[tuple[str, str, int]]:
+        """Returns each member's group id, its member id, and the milliseconds until its session expires."""
+        return [
+            (entry.key, member.member_id, member.session_left_ms)
+            for shard, entry in self._entries()
+            for member in _timeouts(shard, entry)
+        ]
+
+    def is_rebalancing(self) -> bool:
+        """Returns True if the members of any group are still getting their partitions."""
+        settled = (GroupState.STABLE, GroupState.EMPTY, GroupState.DEAD)
+        return any(entry.machine.state not in settled for _, entry in self._entries())
 
     async def end_sessions(self, dead: Container[MemberKey]) -> list[str]:
         """Removes the members whose time is over, and those in `dead` whatever their time."""

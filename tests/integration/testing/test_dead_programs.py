@@ -6,7 +6,8 @@ import os
 import signal
 
 import pytest
-from klamm.testing import Kit, Program
+from klamm.client import Admin
+from klamm.testing import Kit, Program, program_sessions, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -33,6 +34,23 @@ producer.init_transactions()
 producer.begin_transaction()
 producer.send(sys.argv[1], b"open").get()
 print("open")
+signal.pause()
+"""
+# Each process has a new transactional id. Its invoice is the stable end of the topic when it got the order.
+BILLING = """
+import os, signal, sys, uuid
+from confluent_kafka import Consumer, Producer, TopicPartition
+servers = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
+consumer = Consumer({**servers, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
+producer = Producer({**servers, "transactional.id": uuid.uuid4().hex, "transaction.timeout.ms": sys.argv[1]})
+producer.init_transactions()
+consumer.subscribe(["orders"])
+consumer.poll()
+producer.begin_transaction()
+producer.produce("invoices", str(consumer.get_watermark_offsets(TopicPartition("invoices", 0))[1]))
+producer.flush()
+producer.send_offsets_to_transaction([TopicPartition("orders", 0, 1)], consumer.consumer_group_metadata())
+producer.commit_transaction()
 signal.pause()
 """
 
@@ -96,3 +114,54 @@ def test_a_transaction_is_aborted_if_its_program_died_while_no_broker_ran(klamm:
     klamm.heal()
     assert [record.text for record in klamm.topic("doomed").wait_for(1)] == ["behind it"]
     assert klamm.topic("idle").records() == []
+
+
+def open_transactions() -> list[str]:
+    with Admin() as admin:
+        return sorted(transaction.transactional_id for transaction in admin.list_transactions(("Ongoing",)))
+
+
+def kill_in_a_transaction(klamm: Kit, name: str) -> None:
+    klamm.topic(name)
+    program = klamm.run(["python", "-c", OPEN_TRANSACTION, name])
+    program.wait_for_output("open")
+    program.kill()
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize(
+    ("api", "timeout_ms", "stable_end"),
+    [("AddOffsetsToTxn", 60_000, 0), ("AddOffsetsToTxn", 30_000, 2), ("EndTxn", 60_000, 2)],
+    ids=["outlasts the session", "ends before the session", "holds the offsets"],
+)
+def test_a_successor_finds_the_transaction_as_in_production(
+    klamm: Kit, api: str, timeout_ms: int, stable_end: int
+) -> None:
+    klamm.topic("orders").seed([1])
+    invoices = klamm.topic("invoices")
+    klamm.on(api).kill()
+    klamm.run(["python", "-c", BILLING, str(timeout_ms)])
+    assert [invoice.json for invoice in invoices.wait_for(1)] == [stable_end]
+
+
+def test_a_check_aborts_the_transaction_only_if_it_hides_records(klamm: Kit) -> None:
+    kill_in_a_transaction(klamm, "invoices")
+    invoices = klamm.topic("invoices")
+    assert invoices.records() == []
+    assert open_transactions() == ["invoices"]
+    invoices.seed([1])
+    klamm.assert_exactly_once([1], invoices)
+
+
+@pytest.mark.full
+def test_a_stalled_wait_aborts_the_transaction(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(program_sessions, "_OPEN_SECONDS_MAX", 3600)
+    kill_in_a_transaction(klamm, "invoices")
+    klamm.wait_until(lambda: not open_transactions())
+
+
+@pytest.mark.full
+def test_the_transaction_ends_early_without_a_wait_of_the_kit(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(program_sessions, "_OPEN_SECONDS_MAX", 1)
+    kill_in_a_transaction(klamm, "invoices")
+    wait_until(lambda: not open_transactions())

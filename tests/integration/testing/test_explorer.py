@@ -275,8 +275,10 @@ def test_a_transaction_with_a_long_timeout_outlasts_a_crash(klamm: Kit, timeout_
     program = klamm.run(["python", "-c", OPEN_TRANSACTION, str(timeout_ms)])
     program.wait_for_output("open")
     program.kill()
+    behind_it = klamm.topic("invoices").seed([2])
+    assert klamm.topic("invoices").records() == ([] if state == "Ongoing" else behind_it)
     with Admin() as admin:
-        assert admin.describe_transactions(["sink"])["sink"].state == state
+        klamm.wait_until(lambda: admin.describe_transactions(["sink"])["sink"].state == state)
 
 
 def test_a_bad_record_reaches_consumers_but_not_the_checks(klamm: Kit) -> None:

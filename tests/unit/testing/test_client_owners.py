@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from klamm.testing.client_owners import ClientOwners, Looks
+from klamm.testing.client_owners import ClientOwners, Looks, Transaction
 
 PIDS_BY_PORT = {5001: 1, 5002: 2}
 
@@ -49,10 +49,12 @@ def test_a_member_without_an_owner_is_dead_if_it_is_disconnected_but_not_if_it_i
 
 def test_a_transaction_that_began_after_the_death_stays_open() -> None:
     owners = after_death_of_process_1(producer(1, 5001), look())
-    assert owners.dead_transactions(look(transactions=[["shop", 9_000, 60_000]]), 60_000) == {"shop": 9_000}
-    assert owners.dead_transactions(look(transactions=[["shop", 11_000, 60_000]]), 60_000) == {}
+    assert owners.dead_transactions(look(transactions=[["shop", 9_000, 60_000, 7]]), 60_000) == {
+        Transaction("shop", 9_000, 60_000, 7): 69
+    }
+    assert owners.dead_transactions(look(transactions=[["shop", 11_000, 60_000, 7]]), 60_000) == {}
 
 
 def test_the_death_of_a_fenced_producer_leaves_its_successor_alone() -> None:
     owners = after_death_of_process_1(producer(1, 5001), producer(2, 6000), producer(1, 5001))
-    assert owners.dead_transactions(look(transactions=[["shop", 9_000, 60_000]]), 60_000) == {}
+    assert owners.dead_transactions(look(transactions=[["shop", 9_000, 60_000, 7]]), 60_000) == {}
