@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import datetime
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+from ..real_time import real_datetime_class
 
 
 @contextmanager
@@ -16,10 +17,11 @@ def real_datetime() -> Iterator[None]:
     every real datetime for the rest of the process.
     """
     stand_in = datetime.datetime
-    if stand_in.__module__ != "freezegun.api":
+    real = real_datetime_class(stand_in)
+    if real is stand_in:
         yield
         return
-    vars(datetime)["datetime"] = sys.modules["freezegun.api"].real_datetime
+    vars(datetime)["datetime"] = real
     try:
         yield
     finally:
