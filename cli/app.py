@@ -23,53 +23,68 @@ from ..proto.build_info import VERSION_LINE
 from .commands import CommandLineError, Commands, LazyCommand
 from .terminal.output import describe_os_error, say
 
-COMMANDS: Final = (
-    LazyCommand("up", "up:up", "Start a cluster in the background."),
-    LazyCommand("down", "up:down", "Stop the cluster."),
-    LazyCommand("status", "status:status", "Show the state of controllers, brokers and topics."),
-    LazyCommand("logs", "logs:logs", "Show the logs of the nodes on this machine."),
-    LazyCommand("verify", "verify:verify", "Check all records, and compare the replicas."),
-    LazyCommand("doctor", "doctor:doctor", "Show the mistakes of clients that the brokers have noticed."),
-    LazyCommand("console", "console:console", "Show the cluster live in a browser."),
-    LazyCommand("registry", "registry:registry", "Run a schema registry in the foreground."),
-    LazyCommand("clean", "up:clean", "Delete the cluster in this folder with all its data."),
-    LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),
-    LazyCommand("consume", "consume:consume", "Print the records of topics as they arrive."),
-    LazyCommand("sink", "sink:sink", "Copy a topic into an Iceberg table, exactly once."),
-    LazyCommand("brokers", "brokers:list_brokers", "List the brokers of the cluster."),
-    LazyCommand("clients", "clients:clients", "List the clients that are connected to the brokers."),
-    LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),
-    LazyCommand("backup", "archive:backup", "Copy the content of a cluster into a directory."),
-    LazyCommand("restore", "archive:restore", "Bring back a backup, or a cluster from its bucket."),
-    LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
-    LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
-    LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
-    LazyCommand("run", "run:run", "Run a program beside a new test cluster."),
-    LazyCommand("reset", "run:reset", "Empty a test cluster."),
-    LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
-    LazyCommand("profile", "profiles:commands", "Name the clusters that you work with, and log in to them."),
-    LazyCommand("topics", "topics:commands", "Create, list, describe, alter, trim and delete topics."),
-    LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
-    LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
-    LazyCommand("queues", "queues:commands", "Manage queues (share groups) and their dead letters."),
-    LazyCommand("schemas", "schemas:commands", "Register, check, export and import schemas."),
-    LazyCommand("transactions", "transactions:commands", "Find and end open transactions."),
-    LazyCommand("migrate", "migrate:commands", "Copy a Kafka cluster with its offsets, or keep a standby."),
-    LazyCommand("set-aside", "set_aside:commands", "List, export and drop records that brokers have set aside."),
-    LazyCommand("acls", "acls:commands", "Manage ACLs, which say who may do what."),
-    LazyCommand("users", "users:commands", "Manage the users that can log in with a password."),
-    LazyCommand("quotas", "quotas:commands", "Limit how much users and clients may write and read."),
-    LazyCommand("configs", "configs:commands", "Change settings of brokers and groups, and log levels."),
-    LazyCommand("features", "features:commands", "Show and change the version of the metadata."),
-    LazyCommand("broker", "brokers:commands", "Kill, pause, start or replace a broker."),
-    LazyCommand("controller", "controllers:commands", "Kill, pause, start, add or remove a controller."),
-    LazyCommand("fault", "fault:commands", "Inject faults into requests in a test cluster."),
-    LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
-    LazyCommand("node", "node:commands", "Format and run a node on a server, and print sample files."),
-    LazyCommand("certs", "certs:commands", "Create certificates for nodes, servers and clients."),
-    LazyCommand("demo", "demo.command:commands", "Run a demo, which starts its own cluster."),
-)
-"""In the order of `klamm --help`: commands first, and then groups of commands."""
+SECTIONS: Final = {
+    "Run a local cluster": (
+        LazyCommand("up", "up:up", "Start a cluster in the background."),
+        LazyCommand("down", "up:down", "Stop the cluster."),
+        LazyCommand("logs", "logs:logs", "Show the logs of the nodes on this machine."),
+        LazyCommand("clean", "up:clean", "Delete the cluster in this folder with all its data."),
+        LazyCommand("demo", "demo.command:commands", "Run a demo, which starts its own cluster."),
+    ),
+    "Work with data": (
+        LazyCommand("topics", "topics:commands", "Create, list, describe, alter, trim and delete topics."),
+        LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),
+        LazyCommand("consume", "consume:consume", "Print the records of topics as they arrive."),
+        LazyCommand("groups", "groups:commands", "Manage consumer groups and their committed offsets."),
+        LazyCommand("queues", "queues:commands", "Manage queues (share groups) and their dead letters."),
+        LazyCommand("schemas", "schemas:commands", "Register, check, export and import schemas."),
+        LazyCommand("transactions", "transactions:commands", "Find and end open transactions."),
+        LazyCommand("sink", "sink:sink", "Copy a topic into an Iceberg table, exactly once."),
+    ),
+    "Inspect a cluster": (
+        LazyCommand("status", "status:status", "Show the state of controllers, brokers and topics."),
+        LazyCommand("console", "console:console", "Show the cluster live in a browser."),
+        LazyCommand("brokers", "brokers:list_brokers", "List the brokers of the cluster."),
+        LazyCommand("clients", "clients:clients", "List the clients that are connected to the brokers."),
+        LazyCommand("doctor", "doctor:doctor", "Show the mistakes of clients that the brokers have noticed."),
+        LazyCommand("verify", "verify:verify", "Check all records, and compare the replicas."),
+        LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
+    ),
+    "Operate a cluster": (
+        LazyCommand("node", "node:commands", "Format and run a node on a server, and print sample files."),
+        LazyCommand("broker", "brokers:commands", "Kill, pause, start or replace a broker."),
+        LazyCommand("controller", "controllers:commands", "Kill, pause, start, add or remove a controller."),
+        LazyCommand("registry", "registry:registry", "Run a schema registry in the foreground."),
+        LazyCommand("partitions", "partitions:commands", "Move partitions to other brokers, and elect their leaders."),
+        LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),
+        LazyCommand("configs", "configs:commands", "Change settings of brokers and groups, and log levels."),
+        LazyCommand("features", "features:commands", "Show and change the version of the metadata."),
+    ),
+    "Manage access": (
+        LazyCommand("profile", "profiles:commands", "Name the clusters that you work with, and log in to them."),
+        LazyCommand("users", "users:commands", "Manage the users that can log in with a password."),
+        LazyCommand("acls", "acls:commands", "Manage ACLs, which say who may do what."),
+        LazyCommand("quotas", "quotas:commands", "Limit how much users and clients may write and read."),
+        LazyCommand("certs", "certs:commands", "Create certificates for nodes, servers and clients."),
+    ),
+    "Back up, repair and migrate": (
+        LazyCommand("backup", "archive:backup", "Copy the content of a cluster into a directory."),
+        LazyCommand("restore", "archive:restore", "Bring back a backup, or a cluster from its bucket."),
+        LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
+        LazyCommand("set-aside", "set_aside:commands", "List, export and drop records that brokers have set aside."),
+        LazyCommand("migrate", "migrate:commands", "Copy a Kafka cluster with its offsets, or keep a standby."),
+    ),
+    "Test an application": (
+        LazyCommand("run", "run:run", "Run a program beside a new test cluster."),
+        LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
+        LazyCommand("fault", "fault:commands", "Inject faults into requests in a test cluster."),
+        LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
+        LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
+        LazyCommand("reset", "run:reset", "Empty a test cluster."),
+    ),
+}
+"""All commands, under their headings in `klamm --help`."""
+COMMANDS: Final = tuple(command for section in SECTIONS.values() for command in section)
 _SIGNALS: Final = tuple(getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name))
 """Windows has no SIGHUP."""
 
@@ -79,6 +94,13 @@ class _TopLevelCommands(Commands):
         super().__init__(**arguments)
         for command in COMMANDS:
             self.add_command(command)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """Lists the commands under headings. typer's own headings need rich, which is slow to import."""
+        width = max(map(len, self.commands))
+        for heading, commands in SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(str(command.name).ljust(width), command.help) for command in commands])
 
 
 app = typer.Typer(

@@ -413,7 +413,7 @@ def test_help_fits_80_columns_without_being_cut(klamm: Klamm, monkeypatch: pytes
     monkeypatch.setenv("COLUMNS", "80")
     shown = klamm(*group.split(), "--help").output
     assert max(map(len, shown.splitlines())) <= 80
-    assert "..." not in shown.partition("Commands:")[2]
+    assert "..." not in shown.partition("Options:")[2]
 
 
 @pytest.mark.parametrize("name", ["2", "broker-2", "Broker-2", "node-2"])

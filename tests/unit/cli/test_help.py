@@ -8,7 +8,7 @@ import sys
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
-from klamm.cli.app import COMMANDS
+from klamm.cli.app import COMMANDS, SECTIONS
 from klamm.cli.commands import Commands, LazyCommand
 
 pytestmark = pytest.mark.slow
@@ -76,8 +76,16 @@ def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand)
     assert command.load().get_short_help_str(200) == command.help
 
 
-@pytest.mark.parametrize("group", ["", *(each.name for each in COMMANDS if isinstance(each.load(), Commands))])
+@pytest.mark.parametrize("group", [command.name for command in COMMANDS if isinstance(command.load(), Commands)])
 def test_no_description_of_a_command_is_cut(group: str) -> None:
-    shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}, is_known=True).stdout
+    shown = run_klamm(group, "--help", environment={"COLUMNS": "80"}, is_known=True).stdout
     commands = shown.partition("Commands:\n")[2].partition("\n\n")[0].splitlines()
     assert commands and not [line for line in commands if line.endswith("..") or not line.endswith(".")]
+
+
+def test_each_command_is_listed_under_its_heading_with_its_whole_summary() -> None:
+    shown = run_klamm("--help", environment={"COLUMNS": "80"}, is_known=True).stdout
+    for heading, commands in SECTIONS.items():
+        lines = shown.partition(f"\n{heading}:\n")[2].partition("\n\n")[0].splitlines()
+        assert [line.split(maxsplit=1) for line in lines] == [[command.name, command.help] for command in commands]
+        assert all(line.endswith(".") for line in lines)
