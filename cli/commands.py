@@ -4,13 +4,12 @@
     klamm groups --describe --group billing   is    klamm groups describe billing
     klamm topic ls -o json --brokers a:9192   is    klamm topics list --json --bootstrap-servers a:9192
 
-For an unknown command, they suggest the likely one from any group, but never one that could delete more.
+For an unknown command or option, they suggest the likely one (hints.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from difflib import SequenceMatcher, get_close_matches
 from functools import partial
 from importlib import import_module
 from itertools import islice
@@ -21,43 +20,13 @@ from typer.core import TyperCommand, TyperGroup
 
 from ..deploy.machine.errors import DeployError
 from .examples import add_examples
+from .hints import as_question, suggest_commands, suggest_options
 from .terminal.output import PROFILE
 from .terminal.suggestions import naming_cluster, with_cluster
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
 """The class of all errors in what a user typed. It is click's or a copy of it, depending on the version of typer."""
-_KAFKA_TOOLS: Final = {
-    "cluster": "status",
-    "console-consumer": "consume",
-    "console-producer": "produce",
-    "consumer-groups": "groups",
-    "delete-records": "topics trim",
-    "get-offsets": "topics offsets",
-    "leader-election": "partitions elect-leaders",
-    "metadata-quorum": "status",
-    "reassign-partitions": "partitions reassign",
-    "server-start": "up",
-    "server-stop": "down",
-}
-_SAME_WORDS: Final = {
-    "add": "create",
-    "deleterecords": "trim",
-    "info": "describe",
-    "new": "create",
-    "remove": "delete",
-    "rm": "delete",
-    "show": "describe",
-    "start": "up",
-    "stop": "down",
-    "trim-prefix": "trim",
-    "truncate": "trim",
-    "update": "alter",
-}
 _SHORT_NAMES: Final = {"ls": "list"}
-_DELETING: Final = ("abort", "clean", "delete", "drop", "give-up", "remove", "reset", "trim", "unregister")
-"""The prefixes of the names of commands that cannot be undone."""
-_TYPO_RATIO: Final = 0.8
-"""Words that are more similar than this count as a typo. "clear" and "clean" do not."""
 _OPTIONS_FOR_ARGUMENTS: Final = {
     "--add-config": ("settings",),
     "--config": ("settings",),
@@ -87,12 +56,16 @@ class LazyCommand(TyperCommand):
         """Imports the module, and returns the real command."""
         module, _, attribute = self._target.partition(":")
         target = getattr(import_module(f".{module}", __package__), attribute)
-        parent = typer.Typer(rich_markup_mode=None)  # its commands inherit the plain style of help
+        parent = typer.Typer(
+            add_completion=False, rich_markup_mode=None
+        )  # its commands inherit the plain style of help
         if isinstance(target, typer.Typer):
             parent.add_typer(target, name=self.name, help=self.help)
         else:
             parent.command(self.name)(target)
-        command = typer.main.get_group(parent).commands[str(self.name)]
+        parent.callback()(lambda: None)  # without a callback, typer makes no group for a single command
+        group: Any = typer.main.get_command(parent)
+        command = group.commands[self.name]
         add_examples(command)
         return command
 
@@ -128,6 +101,10 @@ class Commands(TyperGroup):
         except DeployError as error:
             error.args = (with_cluster(str(error)),)  # the error is printed later, when the options are no longer known
             raise
+        except CommandLineError as error:
+            if hasattr(error, "option_name") and error.ctx is not None:
+                _fail_with_hint(error.ctx, error.option_name)
+            raise
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Finds the command, or names the one that was meant."""
@@ -142,12 +119,8 @@ class Commands(TyperGroup):
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
             here = ctx.command_path[len(root.command_path) :].split()
-            suggestion = _meant(name, here, [" ".join(path) for path in _paths(root.command)])
-            hint = (
-                f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in suggestion)}?"
-                if suggestion
-                else ""
-            )
+            meant = suggest_commands(name, here, [" ".join(path) for path in _paths(root.command)])
+            hint = as_question([f"{root.command_path} {path}" for path in meant])
             ctx.fail(f"No such command {args[0]!r}.{hint}")
         return super().resolve_command(ctx, args)
 
@@ -191,6 +164,15 @@ def _respelled(ctx: Any, command: Any, args: list[str]) -> Iterator[str]:
             yield from ("--bootstrap-servers", value) if has_value or rest else ("--bootstrap-servers",)
         else:
             yield from (word, *rest)
+
+
+def _fail_with_hint(ctx: Any, option: str) -> None:
+    """Fails with Klamm's name for an option of another tool. Returns for any other option, which typer explains."""
+    options = {name for parameter in ctx.command.params for name in parameter.opts}
+    if _takes_cluster(ctx.command):
+        options.add("--profile")
+    if examples := suggest_options(option, ctx.command.name, options):
+        ctx.fail(f"No such option: {option}.{as_question(examples)}")
 
 
 def _takes_cluster(command: Any) -> bool:
@@ -261,27 +243,3 @@ def _paths(group: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]
             yield (*above, name)
             if hasattr(command, "commands"):
                 yield from _paths(command, (*above, name))
-
-
-def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
-    """Returns the commands that a user may have meant, only the most likely ones. `here` is the group before it."""
-    word = word.lower().removeprefix("kafka-").removesuffix(".sh")
-    inside = {path.removeprefix(" ".join([*here, ""])): path for path in paths if path.split()[:-1] == here}
-    if _SAME_WORDS.get(word) in inside:
-        return [inside[_SAME_WORDS[word]]]
-    if word in _KAFKA_TOOLS:
-        return [_KAFKA_TOOLS[word]]
-    near = get_close_matches(word, inside, n=2)
-    if safe := [name for name in near if not name.startswith(_DELETING) or (name == near[0] and _is_typo(word, name))]:
-        return [inside[name] for name in safe]
-    # `klamm topics clean` is not meant to delete the whole cluster.
-    return [] if here and word.startswith(_DELETING) else [path for path in paths if path.split()[-1] == word][:3]
-
-
-def _is_typo(word: str, name: str) -> bool:
-    """Returns True if the word looks like a typo of the name.
-
-    A longer word, such as "cleanup" for "clean", is not one.
-    """
-    is_longer = word.count("-") > name.count("-") or len(word) > len(name) + 1
-    return not is_longer and SequenceMatcher(None, word, name).ratio() > _TYPO_RATIO

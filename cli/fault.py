@@ -130,7 +130,8 @@ def parse_fault(text: str) -> FaultRule:
         words = shlex.split(text.strip().removeprefix("klamm fault add"))
     except ValueError as error:
         raise typer.BadParameter(f"{text!r}: {error}") from None
-    return _rule_of(typer.main.get_group(commands).commands["add"].make_context("klamm fault add", words).params)
+    group: Any = typer.main.get_command(commands)
+    return _rule_of(group.commands["add"].make_context("klamm fault add", words).params)
 
 
 @commands.command("list")
