@@ -3,6 +3,9 @@ nodes: 3
 # How many of the first nodes are also controllers: 1, 3 or 5. The number cannot change later. By default 3, or 1 if the
 # cluster begins with fewer nodes. If you apply the output of `helm template`, set it before you add nodes to a single one.
 controllers: null
+# Set it to true to install a new cluster: the controllers may then format empty volumes. `helm upgrade` ignores it.
+# With `helm template` or Argo CD, remove it once the pods are ready, or lost volumes could be taken for a new cluster.
+firstStart: false
 
 image:
   repository: klamm

@@ -60,6 +60,7 @@ def test_the_pods_of_the_helm_chart_form_a_cluster_that_asks_outsiders_for_a_pas
     docker_client: docker.DockerClient, image: str, tmp_path: Path
 ) -> None:
     manifests = chart_manifests(
+        firstStart=True,
         nodes=4,
         settings={"num.partitions": 3, "log.segment.bytes": 1073741824},
         external={"type": "LoadBalancer", "addresses": [f"events-{node}:9094" for node in range(4)]},

@@ -21,8 +21,8 @@ ONLY_PRINT = """
 helm() {
   made=$((made + 1))
   case $1 in
-    install) command helm template "${@:2}" ;;
-    upgrade) [ "$4" = --reuse-values ] && command helm template --is-upgrade "$2" "$3" ;;
+    install) values=("${@:4}"); command helm template "${@:2}" ;;
+    upgrade) [ "$4" = --reuse-values ] && command helm template --is-upgrade "$2" "$3" "${values[@]}" ;;
     *) false ;;
   esac > "$made.yaml"
 }

@@ -136,3 +136,9 @@ securityContext:
   capabilities:
     drop: [ALL]
 {{- end }}
+
+{{- /* "true" if the controllers may format empty volumes. IsInstall alone is not enough, because it is always true for
+`helm template`. It is still needed, so that an upgrade ends the first start even if it reuses the values. */}}
+{{- define "klamm.isFirstStart" -}}
+{{- and .Release.IsInstall (eq (toString .Values.firstStart) "true") -}}
+{{- end }}

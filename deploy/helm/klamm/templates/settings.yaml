@@ -7,7 +7,7 @@ metadata:
 data:
   # Only at the very first start. Pods read it when they start, and do not restart when an upgrade changes it. Otherwise a
   # controller that lost its volume could vote as if it were new.
-  new: {{ .Release.IsInstall | quote }}
+  new: {{ include "klamm.isFirstStart" . | quote }}
 ---
 # The settings of each node, by the name of its pod.
 apiVersion: v1

@@ -168,3 +168,12 @@ def test_the_chart_writes_no_secret_into_a_config_map(name: str, value: str) -> 
 def test_the_chart_refuses_a_bucket_url_with_a_key(url: str) -> None:
     with pytest.raises(ValueError, match="extraSecretName"):
         chart_manifests(settings={"remote.log.storage.url": url})
+
+
+def test_the_rendered_chart_allows_a_new_quorum_only_on_request() -> None:
+    """To `helm template`, and so to Argo CD, every rendering is an install."""
+    assert config_map(chart_manifests(), "events-quorum")["new"] == "false"
+    assert config_map(chart_manifests(firstStart="false"), "events-quorum")["new"] == "false"
+    first = chart_manifests(firstStart=True)
+    assert config_map(first, "events-quorum")["new"] == "true"
+    assert the_one(first, "StatefulSet") == the_one(chart_manifests(), "StatefulSet"), "ending it restarts nothing"
