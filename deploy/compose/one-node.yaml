@@ -6,10 +6,13 @@
 #   metrics and health             http://localhost:9404/metrics, /readyz
 services:
   klamm:
-    image: ${KLAMM_IMAGE:-klamm}
+    image: ${KLAMM_IMAGE:-klamm:pure}
     build:
       context: ../..
       dockerfile: deploy/image/Dockerfile
+      args:
+        # Compiling takes minutes. This image has a tag of its own, so that it is never mistaken for the compiled one.
+        KLAMM_COMPILE: "0"
     hostname: klamm # the address that programs in other containers are told
     environment:
       KLAMM_REGISTRY: "true"
@@ -27,7 +30,7 @@ services:
 
   # The address of the console is in its log, with a token: docker compose -f deploy/compose/one-node.yaml logs console
   console:
-    image: ${KLAMM_IMAGE:-klamm}
+    image: ${KLAMM_IMAGE:-klamm:pure}
     command: klamm console --host 0.0.0.0 --registry-url http://localhost:8081
     network_mode: service:klamm # there, localhost is the node, as it is for you
     depends_on:
