@@ -18,6 +18,7 @@ from ..client.operations.record_json import json_line
 from ..client.operations.record_range import END, START, RecordRange, parse_offset_range, parse_time_range
 from ..client.operations.units import timestamp_text
 from ..client.structs import ConsumerRecord
+from ..proto.install_advice import install_advice
 from ..schemas import wire_format
 from ..schemas.registry_client import printable
 from ..schemas.sandbox import BlockingSandbox
@@ -238,7 +239,7 @@ def _table_errors() -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        fail(f"--output needs the package {error.name}: pip install 'klamm[tables]'")
+        fail(f"--output needs the package {error.name}: {install_advice('klamm[tables]')}")
     except InvalidRecordError as error:
         fail(f"{printable(str(error)).rstrip('.')}. Nothing was written; to keep such records, use --keep-bad")
 

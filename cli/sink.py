@@ -15,6 +15,7 @@ from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import DeployError
 from ..kafka_client.client_settings import read_properties
+from ..proto.install_advice import install_advice
 from .arguments import reading_option
 from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic
@@ -63,7 +64,7 @@ def sink(
 
         from ..tables import sink as run
     except ModuleNotFoundError as error:
-        raise DeployError(f"the sink needs the package {error.name}: pip install 'klamm[iceberg]'") from None
+        raise DeployError(f"the sink needs the package {error.name}: {install_advice('klamm[iceberg]')}") from None
     try:
         where = folder if catalog is None else load_catalog(catalog)
     except Exception as error:  # noqa: BLE001 - each kind of catalog has its own

@@ -3,8 +3,12 @@
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from ..proto.install_advice import install_advice
+
 if find_spec("pyarrow") is None:
-    raise ModuleNotFoundError("klamm.tables needs the package pyarrow: pip install 'klamm[tables]'", name="pyarrow")
+    raise ModuleNotFoundError(
+        f"klamm.tables needs the package pyarrow: {install_advice('klamm[tables]')}", name="pyarrow"
+    )
 
 from ..schemas.registry_client import RegistryError, RegistrySettings
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError
@@ -32,7 +36,7 @@ else:
         if name != "sink":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         if find_spec("pyiceberg") is None:
-            raise ModuleNotFoundError("the sink needs pyiceberg: pip install 'klamm[iceberg]'", name="pyiceberg")
+            raise ModuleNotFoundError(f"the sink needs pyiceberg: {install_advice('klamm[iceberg]')}", name="pyiceberg")
         from .iceberg.sink import sink
 
         return sink

@@ -13,6 +13,7 @@ from ..client.config import parse_bootstrap_servers
 from ..client.environment import registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, settings_in_file
 from ..proto.errors import KafkaConfigurationError
+from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
 from .source import Source
@@ -60,7 +61,7 @@ class Connection:
             if given:
                 raise KafkaConfigurationError(f"{min(given)} cannot be used with kafka=; put the setting in there")
             if find_spec("confluent_kafka") is None:
-                raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`")
+                raise KafkaConfigurationError(f"kafka: this needs a library: {install_advice('confluent-kafka')}")
             servers = self.kafka.get("bootstrap.servers")
         else:
             brokers = parse_bootstrap_servers(given.get("bootstrap_servers"))

@@ -18,10 +18,12 @@ from typing import Any, Final
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
+from ..proto.install_advice import install_advice
+
 try:
     from testcontainers.core.container import DockerContainer
 except ImportError as error:
-    raise ImportError('KlammContainer needs testcontainers: pip install "klamm[testcontainers]"') from error
+    raise ImportError(f"KlammContainer needs testcontainers: {install_advice('klamm[testcontainers]')}") from error
 
 KAFKA_PORT: Final = 9092
 GRPC_PORT: Final = 9192

@@ -22,6 +22,7 @@ from ..deploy.image.other_images import with_apaches_names
 from ..deploy.local import LocalCluster
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.registry_extra import check_registry_extra
+from ..proto.install_advice import install_advice
 from .kit import TEST_SETTINGS
 from .kit_registry import KitRegistry
 from .relay import Relay
@@ -33,7 +34,9 @@ try:
     from testcontainers.core.config import ConnectionMode
     from testcontainers.core.docker_client import DockerClient
 except ImportError as error:
-    raise ImportError('--klamm-testcontainers needs testcontainers: pip install "klamm[testcontainers]"') from error
+    raise ImportError(
+        f"--klamm-testcontainers needs testcontainers: {install_advice('klamm[testcontainers]')}"
+    ) from error
 
 _BROKER_CLASSES: Final = frozenset({"KafkaContainer", "RedpandaContainer"})
 _BROKER_IMAGE: Final = re.compile(r"(.*/)?(kafka|kafka-native|cp-kafka|cp-server|confluent-local|redpanda)([:@][^/]*)?")

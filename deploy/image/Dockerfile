@@ -36,6 +36,8 @@ RUN python3 -m venv /opt/klamm \
  && $install --no-index "$(echo dist/*.whl)[console,registry]" \
  && /opt/klamm/bin/pip uninstall --yes --quiet pip setuptools setuptools-scm vcs-versioning \
  && rm -rf /opt/klamm/lib/python3*/site-packages/*/tests
+# With this file, errors about a missing package give advice for an image without pip (proto/install_advice.py).
+RUN touch /opt/klamm/klamm-image
 
 FROM ${BASE}
 # Health checks in compose files call these. For a build without apt or without a network, set it to nothing.

@@ -8,6 +8,7 @@ from typing import Final, Protocol, cast
 
 import pyarrow as pa
 
+from ...proto.install_advice import install_advice
 from ...schemas.schema import Schema, SchemaType
 
 NUMBER: Final = b"klamm.number"
@@ -57,4 +58,4 @@ def format_of(schema_type: SchemaType) -> Format:
     try:
         return cast(Format, importlib.import_module(f"{__package__}.{name}"))
     except ModuleNotFoundError as error:
-        raise ModuleNotFoundError(f"{error}: pip install 'klamm[tables]'", name=error.name) from None
+        raise ModuleNotFoundError(f"{error}: {install_advice('klamm[tables]')}", name=error.name) from None

@@ -7,6 +7,7 @@ from importlib.util import find_spec
 from typing import Any, NewType, get_args, get_origin, get_type_hints
 
 from ....proto.errors import KafkaConfigurationError
+from ....proto.install_advice import install_advice
 from .model import Model, classes_of, without_none
 from .protobuf_model import ProtobufModel, is_message_class
 from .text_model import TEXT_CLASSES, TextModel
@@ -43,7 +44,7 @@ def require_library(library: str, purpose: str) -> None:
     :raises KafkaConfigurationError: it is not; the message says how to install it
     """
     if find_spec(library) is None:
-        raise KafkaConfigurationError(f"{purpose} needs {library}; install it with: pip install 'klamm[typed]'")
+        raise KafkaConfigurationError(f"{purpose} needs {library}: {install_advice('klamm[typed]')}")
 
 
 def _uses_pydantic(annotation: Any, seen: set[Any]) -> bool:

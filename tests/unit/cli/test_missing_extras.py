@@ -1,0 +1,24 @@
+"""A command that lacks a package gives advice that works, also in the container image."""
+
+import sys
+from pathlib import Path
+
+import pytest
+from harness.klamm_command import run_klamm
+from harness.repository import ROOT
+from harness.samples import sample
+from klamm.proto.install_advice import IMAGE_MARKER
+
+
+@pytest.mark.slow
+def test_the_sink_advises_pip_or_a_derived_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "pyiceberg.catalog", None)
+    command = ("sink", "orders", "lake", "--bootstrap-servers", "localhost:1")
+    assert run_klamm(*command, is_known=True).stderr.endswith(": pip install 'klamm[iceberg]'\n")
+
+    assert f"touch /opt/klamm/{IMAGE_MARKER}\n" in (ROOT / "deploy/image/Dockerfile").read_text()
+    (tmp_path / IMAGE_MARKER).touch()
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    refused = run_klamm(*command, is_known=True)
+    assert refused.returncode == 1
+    assert refused.stderr.split("`")[1::2] == sample("image-with-extra").splitlines()[1:]
