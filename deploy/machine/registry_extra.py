@@ -18,6 +18,9 @@ def has_registry_extra() -> bool:
 
 
 def check_registry_extra() -> None:
-    """:raises DeployError: the packages for the schema registry are not installed"""
+    """Checks that a schema registry can be started.
+
+    :raises DeployError: the packages for the schema registry are not installed
+    """
     if not has_registry_extra():
         raise DeployError("the schema registry needs more packages; install them with: pip install 'klamm[registry]'")
