@@ -39,6 +39,7 @@ from .consume.group.rebalance import OnLoop, Steps
 from .consume.record_loop import RecordIterator
 from .consume.subscription import Subscription
 from .consumer_record import K, V
+from .network.locks import interrupt_safe
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .producer import Producer
@@ -85,7 +86,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         self._core: ConsumerCore = self._thread.run(make_core(self._config, self._waiter.wake))
         self._caller = self._core.callers.of(None)
         self._reading_thread: threading.Thread | None = None
-        self._steps_lock = threading.RLock()  # another thread may close the consumer
+        self._steps_lock = interrupt_safe(threading.RLock())  # another thread may close the consumer
         _open_consumers.add(self)
         self._forgotten = weakref.finalize(self, abandon, self._core)
         self._forgotten.atexit = False  # `_close_at_exit` does it

@@ -7,6 +7,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 
 from ...proto.identifiers import TopicPartition
+from ..network.locks import interrupt_safe
 from .positions import PartitionPosition
 from .subscription import Subscription
 
@@ -15,7 +16,7 @@ class Assignment:
     """The lock guards all fields. `positions` is always the same dictionary."""
 
     def __init__(self) -> None:
-        self.lock = threading.Lock()
+        self.lock = interrupt_safe(threading.Lock())
         self.positions: dict[TopicPartition, PartitionPosition] = {}
         self.order: OrderedDict[TopicPartition, PartitionPosition] = OrderedDict()  # the next one to read is first
         self.subscription = Subscription()

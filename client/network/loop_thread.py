@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
 from .fork import inherited_client_error
 from .green_threads import refuse_green_threads
+from .locks import interrupt_safe
 from .waiter import Waiter
 
 Result = TypeVar("Result")
@@ -29,7 +30,8 @@ INTERRUPTED: Final = (
     "continue afterwards; set a flag there, or raise SystemExit, and do the rest in the main program"
 )
 _AT_EXIT_TIMEOUT_S: Final = 5.0
-_lock = threading.RLock()  # reentrant, because a signal handler can interrupt its holder and need it, too
+# Reentrant, because a signal handler can interrupt its holder and need it, too.
+_lock = interrupt_safe(threading.RLock())
 _current: LoopThread | None = None
 _lost_loops: Final[list[asyncio.AbstractEventLoop]] = []  # loops that run in the parent process
 
@@ -178,7 +180,7 @@ def _forget_after_fork() -> None:
     if _current is not None:
         _lost_loops.append(_current.loop)
     _current = None
-    _lock = threading.RLock()  # a thread that does not exist here may have held the old lock
+    _lock = interrupt_safe(threading.RLock())  # a thread that does not exist here may have held the old lock
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork

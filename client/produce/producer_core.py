@@ -31,6 +31,7 @@ from ..arguments import REQUEST_SIZE_MAX
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.fork import inherited_client_error
+from ..network.locks import interrupt_safe
 from ..network.loop_thread import INTERRUPTED, is_mine
 from ..network.waiter import Waiter
 from ..strategies.partitioner import KeyHashes, StickyPartition
@@ -100,7 +101,7 @@ class ProducerCore:
             idempotent=config.enable_idempotence,
             new_builder=record_codec.new_builder,
             now_ms=self.cluster.clock.monotonic_ms,
-            lock=threading.RLock(),
+            lock=interrupt_safe(threading.RLock()),
             loop=self.loop,
         )
         self.failures = Failures()
@@ -455,7 +456,7 @@ class ProducerCore:
         The thread of the event loop exists only in the parent, and any thread may have held the lock.
         """
         self.closed = self.refuses = self.ends = True
-        self._accumulator.forget_after_fork(threading.RLock())
+        self._accumulator.forget_after_fork(interrupt_safe(threading.RLock()))
         self.closed_reason = str(inherited_client_error())
         self.is_inherited = True
         self.failures.dismiss()  # the parent reports them

@@ -25,6 +25,7 @@ from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.member_state import MemberState
 from ..consume.group.rebalance import InUserCode, OnLoop, Steps
 from ..network.backoff import Backoff
+from ..network.locks import interrupt_safe
 from .attempts import Attempts
 from .backlog import Backlog
 from .commits import PlainCommits, TransactionalCommits
@@ -41,7 +42,7 @@ _OUTAGE_PAUSE_MS_MAX: Final = 5000
 _STOP_TIMEOUT_S: Final = 5
 """How long a service that must stop waits for its last commit, and then for an abort. The cluster may be down."""
 
-_claim_lock: Final = threading.Lock()  # two threads must not both find that a client is free
+_claim_lock: Final = interrupt_safe(threading.Lock())  # two threads must not both find that a client is free
 
 
 class ServiceLoop:

@@ -21,6 +21,7 @@ from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
+from ..network.locks import interrupt_safe
 from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock
 from ..structs import LostJob
@@ -47,7 +48,7 @@ class ShareRuntime:
         self._core = ShareCore(
             concurrency=config.concurrency, max_prefetch=config.max_prefetch, job_timeout_ms=config.job_timeout_ms
         )
-        self._lock = threading.RLock()
+        self._lock = interrupt_safe(threading.RLock())
         self._now_ms = SystemClock().monotonic_ms
         self._membership: Membership | None = None
         self._streams: dict[Session, JobStream] = {}

@@ -34,6 +34,7 @@ TESTS: Final = (
     "tests/unit/client/consume",
     "tests/unit/client/network",
     "tests/unit/client/produce",
+    "tests/unit/client/test_interrupts.py",  # versions of Python differ in where they handle signals
     "tests/unit/broker/rpc",
     "tests/unit/broker/security/sasl/test_oauth_bearer.py",
     "tests/unit/broker/groups/modern/test_topic_regex.py",

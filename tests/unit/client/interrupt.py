@@ -48,7 +48,9 @@ class Interrupt:
         gc.enable()
         return exc_type is KeyboardInterrupt
 
-    def _on_event(self, frame: FrameType, event: str, _: Any) -> None:
+    def _on_event(self, frame: FrameType, event: str, function: Any) -> None:
+        if sys.version_info >= (3, 15) and event == "c_return" and function.__name__ == "__enter__":
+            return  # Python reports this call of a `with` statement, but only 3.14 checks for signals after it
         if self._code is not None and (event != "call" or frame.f_code is not self._code):
             return
         if event in ("call", "c_return") and frame.f_code.co_filename not in self._spared:

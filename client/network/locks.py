@@ -1,0 +1,41 @@
+"""Locks that Ctrl-C cannot leave held.
+
+Python 3.14 checks for signals after `with lock:` has acquired the lock, but before the block that would release it
+begins (https://github.com/python/cpython/issues/148874). A client could then never be closed. Delete this module once
+every supported Python has the fix, as 3.15 does.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from typing import Any, TypeVar, cast
+
+AnyLock = TypeVar("AnyLock", bound="threading.Lock | threading.RLock")
+
+
+def interrupt_safe(lock: AnyLock) -> AnyLock:
+    """Returns the lock itself, or with Python 3.14 a wrapper that `with` always releases."""
+    if sys.version_info[:2] == (3, 14):
+        return cast(AnyLock, _InterruptSafeLock(lock))
+    return lock
+
+
+class _InterruptSafeLock:
+    # `__exit__` stays the lock's own method: one written in Python could be interrupted before its first line.
+    __slots__ = ("__exit__", "__weakref__", "_acquisitions", "_lock", "acquire", "release")
+
+    def __init__(self, lock: threading.Lock | threading.RLock) -> None:
+        self._lock = lock
+        self._acquisitions = iter(lock.acquire, False)
+        self.acquire = lock.acquire
+        self.release = lock.release
+        self.__exit__ = lock.__exit__
+
+    def __enter__(self) -> None:
+        # Python checks for signals after it has called a C function, but not after `for` has taken a value.
+        for _ in self._acquisitions:
+            return
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._lock, name)
