@@ -19,6 +19,7 @@ start threads, and with more than one thread the launcher refuses to fork.
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import importlib
 import os
@@ -39,6 +40,7 @@ IDLE_SECONDS_MAX: Final = 10.0
 """A new launcher takes about a second to start, which matters little to tests that pause for this long."""
 PROGRAM_AT: Final = 3
 """Where the program is in the command line: python -P -m PROGRAM ..."""
+_SYS_PIDFD_OPEN: Final = 434
 
 
 class Launcher:
@@ -98,11 +100,11 @@ class Launcher:
         import_program(order.command[PROGRAM_AT], testing="--testing" in order.command)
         if (threads := len(os.listdir("/proc/self/task"))) != 1:
             raise RuntimeError(f"the launcher has {threads} threads")
-        os.close(os.pidfd_open(os.getpid()))  # where this is forbidden, the end of a node would not be noticed
+        os.close(_pidfd_open(os.getpid()))  # where this is forbidden, the end of a node would not be noticed
         gc.freeze()  # a collection in a node would write to all these objects, and so copy their pages
 
     def _watch(self, pid: int, status_fd: int) -> None:
-        pidfd = os.pidfd_open(pid)
+        pidfd = _pidfd_open(pid)
         self._nodes[pidfd] = pid, status_fd
         self._poll.register(pidfd, select.POLLIN)
 
@@ -143,6 +145,20 @@ def main() -> int:
     sys.argv = [str(program.__file__), *order.command[PROGRAM_AT + 1 :]]
     code: int = program.main()
     return code
+
+
+def _pidfd_open(pid: int) -> int:
+    """Returns a descriptor that becomes readable when the process ends.
+
+    A Python that was built for old kernels, such as that of conda-forge, has no `os.pidfd_open`.
+
+    :raises OSError: the kernel is too old, or a sandbox forbids the call
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    pidfd: int = libc.syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0))
+    if pidfd < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open has failed")
+    return pidfd
 
 
 def _become(order: LaunchOrder, stdout: int, stderr: int, status_fd: int) -> None:
