@@ -45,6 +45,7 @@ from ...controller.first_users import parse_users
 from ...controller.raft.contract import DataFolderError
 from ...proto.errors import KafkaConfigurationError
 from ...proto.scram_salt import new_salt
+from ..machine.paths import path_exists
 from ..node.__main__ import run_node
 from ..node.config import CombinedConfig
 from . import run_folder
@@ -127,7 +128,7 @@ def _variable(argument: str) -> tuple[str, str]:
 
 
 def _read(path: Path) -> str:
-    return read_text(path) if path.exists() else ""
+    return read_text(path) if path_exists(path) else ""
 
 
 def _settings(environment: Mapping[str, str], named: str) -> NodeSettings:
@@ -266,7 +267,7 @@ def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
             raise KafkaConfigurationError(_USAGE)
         words = name.replace("_", "__").replace("-", "___").replace(".", "_")
         variables[f"KAFKA_{words.upper()}"] = value.replace("\\", "\\\\")
-    is_left_out = _DEFAULT_FILES.fullmatch(arguments[0]) and not path.exists()
+    is_left_out = _DEFAULT_FILES.fullmatch(arguments[0]) and not path_exists(path)
     return "" if is_left_out else read_text(path), variables
 
 

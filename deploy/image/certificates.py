@@ -28,6 +28,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...transport.node_identity import NodeRole
 from ...transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority
 from ...transport.tls.node_authority import create_node_authority, issue_to_node
+from ..machine.paths import path_exists
 
 AUTHORITY_KEY: Final = "ca-key.pem"
 _NODE_USER: Final = 1000  # as in the Dockerfile
@@ -79,7 +80,7 @@ def _host_of_node(text: str) -> tuple[int, str]:
 
 def _fill_volumes(given: argparse.Namespace) -> None:
     path = given.folder / "authority" / AUTHORITY_KEY
-    if not path.exists():
+    if not path_exists(path):
         _write(path, _new_authority(given))
     authority = CertificateAuthority(path.read_bytes(), time.time())
     for node_id in dict(given.hosts):

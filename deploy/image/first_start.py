@@ -29,6 +29,7 @@ from ...controller.config import ControllerConfig
 from ...controller.first_users import encode_users
 from ...controller.raft.contract import DataFolderError
 from ...controller.raft.quorum_folder import MARKER, check_unformatted, format_new
+from ..machine.paths import path_exists
 from .zookeeper import FOUND_QUORUM, WAY_OUT
 
 logger = logging.getLogger(__name__)
@@ -62,8 +63,8 @@ class FirstStart:
     async def _format_if_new(self, config: ControllerConfig, log_dirs: Sequence[Path]) -> None:
         folder = config.metadata_log_dir
         note = self.notes and self.notes / f"controller-{config.node_id}-is-formatted"
-        if not (folder / MARKER).exists():
-            if not await self._is_new(config, log_dirs, None if note is None else note.exists()):
+        if not path_exists(folder / MARKER):
+            if not await self._is_new(config, log_dirs, None if note is None else path_exists(note)):
                 logger.error(
                     "%s is empty. If this is the first start of a new cluster, start all of its nodes with "
                     "KLAMM_NEW_QUORUM=true, and only this time. If the data is lost, readmit the controller: "

@@ -14,6 +14,8 @@ import os
 from pathlib import Path
 from typing import Final
 
+from .paths import path_exists
+
 _ID_FILE: Final = "quorum-id"
 _FORMED_FILE: Final = "quorum-formed"
 QUORUM_FILES: Final = (_ID_FILE, _FORMED_FILE)
@@ -22,7 +24,7 @@ QUORUM_FILES: Final = (_ID_FILE, _FORMED_FILE)
 def load_or_draw_quorum_id(folder: Path) -> str:
     """Returns the name of the quorum. It is created at the first call."""
     path = folder / _ID_FILE
-    if not path.exists():
+    if not path_exists(path):
         folder.mkdir(parents=True, exist_ok=True)
         write_atomically(path, os.urandom(16).hex())
     return path.read_text(encoding="ascii").strip()
@@ -30,7 +32,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
 
 def is_formed(folder: Path) -> bool:
     """Returns True after `mark_formed`: a controller without data has then lost it, and is not new."""
-    return (folder / _FORMED_FILE).exists()
+    return path_exists(folder / _FORMED_FILE)
 
 
 def mark_formed(folder: Path) -> None:

@@ -20,6 +20,7 @@ from typing import Final
 from ...transport.real_time import wall_time
 from .errors import ClusterStateError
 from .git_ignore import ignore_in_git, remove_git_ignore
+from .paths import path_exists
 from .quorum_formation import is_formed
 
 ADMIN: Final = "admin"
@@ -87,7 +88,7 @@ def create_secrets(folder: Path, host: str) -> None:
 
     :raises ClusterStateError: it has started without them before, so that nobody could log in
     """
-    if (folder / _FOLDER / _BROKERS).exists():
+    if path_exists(folder / _FOLDER / _BROKERS):
         return
     if is_formed(folder):
         raise ClusterStateError(
@@ -119,7 +120,7 @@ def first_users(folder: Path) -> list[str]:
 
 def remove_secrets(folder: Path) -> None:
     """Removes the files of a cluster that is deleted, if it has any."""
-    if (folder / _FOLDER / _BROKERS).exists():
+    if path_exists(folder / _FOLDER / _BROKERS):
         for user in (ADMIN, APP):
             shutil.rmtree(user_folder(folder, user), ignore_errors=True)
         authority_path(folder).unlink(missing_ok=True)

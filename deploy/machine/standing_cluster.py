@@ -44,6 +44,7 @@ from .layout import (
     process_count,
 )
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
+from .paths import path_exists
 from .ports import PortReservation
 from .quorum_formation import is_formed, load_or_draw_quorum_id, write_atomically
 from .readiness import apply_cluster_settings, await_cluster, await_unfenced
@@ -405,7 +406,7 @@ def exists(folder: Path) -> bool:
 
     On Windows this is never so, because only programs in WSL can see its processes.
     """
-    return can_run_servers() and state_path(folder).exists()
+    return can_run_servers() and path_exists(state_path(folder))
 
 
 @contextlib.contextmanager
