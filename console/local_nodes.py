@@ -10,6 +10,7 @@ from http.client import HTTPException
 from pathlib import Path
 from threading import Thread
 from typing import Final
+from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 from ..deploy.machine.errors import DeployError
@@ -98,6 +99,9 @@ def _replicas_at(url: str) -> Replicas:
     try:
         with urllib.request.urlopen(url, timeout=_RESPONSE_S_MAX) as response:
             lines = response.read().decode().splitlines()
+    except HTTPError as error:
+        error.close()  # it holds the connection
+        return Replicas()
     except (OSError, HTTPException):  # it is down, or was killed while it answered
         return Replicas()
     by_metric: dict[str, dict[tuple[str, int], int]] = {_LOG_END: {}, _LEADER: {}}

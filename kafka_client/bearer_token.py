@@ -49,6 +49,8 @@ def bearer_token(properties: Mapping[str, str], options: Mapping[str, str]) -> s
         with urlopen(request, timeout=_TIMEOUT_S) as response:
             return str(json.loads(response.read(_RESPONSE_BYTES_MAX))["access_token"])
     except (HTTPError, ValueError, LookupError, TypeError) as error:
-        if isinstance(error, HTTPError) and error.code >= 500:
-            raise
+        if isinstance(error, HTTPError):
+            error.close()  # it holds the connection
+            if error.code >= 500:
+                raise
         raise KafkaConfigurationError(f"{url} gives no token for the client {client!r}: {error}") from None

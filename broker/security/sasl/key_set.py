@@ -13,6 +13,7 @@ import urllib.request
 from collections.abc import Callable, Sequence
 from http.client import HTTPException
 from typing import Any, Final
+from urllib.error import HTTPError
 
 from .exchange import LoginError, LoginPostponedError
 from .web_token import Json, SignedToken, has_signature_of
@@ -42,8 +43,12 @@ def read_url(url: str) -> bytes:
     :raises OSError: that is not possible
     """
     opener = urllib.request.build_opener(_NoRedirect())
-    with opener.open(url, timeout=_TIMEOUT_SECONDS) as response:
-        data: bytes = response.read(_BYTES_MAX + 1)
+    try:
+        with opener.open(url, timeout=_TIMEOUT_SECONDS) as response:
+            data: bytes = response.read(_BYTES_MAX + 1)
+    except HTTPError as error:
+        error.close()  # it holds the connection
+        raise
     if len(data) > _BYTES_MAX:
         raise OSError(f"the answer has more than {_BYTES_MAX} bytes")
     return data
