@@ -4,27 +4,46 @@ The leader epoch of the last record that the consumer read tells which topic it 
 epoch than all earlier topics of its name have reached. If this broker does not know that epoch yet, it may not know the
 topic either. The offset would be stored for the old topic, and lost. So the broker first makes sure that its metadata
 are not older than the commit.
+
+An epoch below the topic's first one is ambiguous. The sender may have read a deleted topic, and its offset would make
+the group skip records of the new one. Or it has made the epoch up, as programs do that always send 0. So an offset is
+refused only if the deleted topic can have had its epoch, and the sender was already a member when that was deleted.
+Every other offset is stored. None is acknowledged without being stored (rule 21).
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...cluster.clock import Clock
-from ...cluster.image import MetadataImage
+from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import TopicId
+from ...proto.identifiers import LeaderEpoch, TopicId
 from ..coordination.metadata_refresh import MetadataRefresh
-from .group_request import OffsetToCommit
+from .group import Group, RemovesMembers
+from .group_request import OffsetCommitRequest, OffsetToCommit
 
+logger = logging.getLogger(__name__)
+
+DELETIONS_MAX: Final = 1_000
+"""How many deleted topics are remembered. Commits for the names of earlier ones are stored, as in Kafka."""
 _UNNOTICED_MS: Final = 5 * 60 * 1000
 """The longest time for which consumers do not notice that a topic was deleted: the default of metadata.max.age.ms."""
 _LOOKS: Final = 5
 _LOOK_MS: Final = 20
 """Metadata usually arrive within this time. The controllers are asked only then: that goes through their log."""
+
+
+class _Deletion(NamedTuple):
+    """The latest deletion of a topic with some name."""
+
+    number: int  # topics that were deleted together share it
+    time_ms: int  # monotonic
+    first_leader_epoch: LeaderEpoch  # of the deleted topic
 
 
 class CommitTopics:
@@ -34,7 +53,10 @@ class CommitTopics:
         self._clock = clock
         self._image = image
         self._refresh = refresh
-        self._deleted_ms: dict[str, int] = {}  # when topics were deleted, by name; the latest only
+        self._deletion_count = 0
+        self._deletions: dict[str, _Deletion] = {}  # by the topic's name, oldest first
+        # By group id and member id: the number of the first deletion that happened during the membership.
+        self._member_since: dict[tuple[str, str], int] = {}
 
     async def knows(self, offsets: Sequence[OffsetToCommit]) -> bool:
         """Waits until this broker knows all that the sender of these offsets knew. False: it cannot find out now."""
@@ -59,46 +81,77 @@ class CommitTopics:
                 return True
         return False
 
-    def deleted(self, names: Iterable[str]) -> None:
-        """The topics with these names are gone in the newest metadata."""
-        gone = dict.fromkeys(names, self._clock.monotonic_ms())
-        if gone:
-            self._deleted_ms = {name: ms for name, ms in self._deleted_ms.items() if self._is_recent(ms)} | gone
+    def note_deleted(self, topics: Iterable[TopicImage], groups: Iterable[Group]) -> None:
+        """Remembers topics that have just been deleted, and the members that may have read them."""
+        self._deletion_count += 1
+        number = self._deletion_count
+        now_ms = self._clock.monotonic_ms()
+        for topic in topics:
+            self._deletions.pop(topic.name, None)
+            self._deletions[topic.name] = _Deletion(number, now_ms, topic.partitions[0].first_leader_epoch)
+        for name in list(self._deletions)[:-DELETIONS_MAX]:
+            del self._deletions[name]
+        members = [
+            (group.group_id, member.member_id)
+            for group in groups
+            if group.member_count and isinstance(group, RemovesMembers)
+            for member in group.member_timeouts(now_ms)
+        ]
+        self._member_since = {member: self._member_since.get(member, number) for member in members}
 
-    def _is_recent(self, deleted_ms: int) -> bool:
-        return self._clock.monotonic_ms() - deleted_ms < _UNNOTICED_MS
+    def refusals(self, request: OffsetCommitRequest) -> list[ErrorCode]:
+        """Returns an error for each offset of the request, or NONE if it is for a partition that exists now."""
+        # Clients would retry UNKNOWN_TOPIC_OR_PARTITION with the same offset, some of them forever. ILLEGAL_GENERATION
+        # makes a producer abort its transaction, but it would make a consumer give up all its partitions.
+        stale_error = ErrorCode.ILLEGAL_GENERATION if request.is_transactional else ErrorCode.OFFSET_OUT_OF_RANGE
+        errors = []
+        stale_partitions = []
+        for offset in request.offsets:
+            error = self.unknown(offset.topic, offset.partition, offset.topic_id)
+            if error is ErrorCode.NONE and self._is_of_deleted_topic(offset, request):
+                error = stale_error
+                stale_partitions.append(f"{offset.topic}-{offset.partition}")
+            errors.append(error)
+        if stale_partitions:
+            logger.info(
+                "commit_for_deleted_topic_refused group=%s member=%r offsets=%d partitions=%s",
+                *(request.group_id, request.member_id, len(stale_partitions), ",".join(stale_partitions[:10])),
+            )
+        return errors
 
-    def settled(self, offsets: Sequence[OffsetToCommit]) -> list[ErrorCode | None]:
-        """Returns the answer for each offset that is not written; None for all others.
+    def _is_of_deleted_topic(self, offset: OffsetToCommit, request: OffsetCommitRequest) -> bool:
+        deletion = self._deletion_with_epoch_of(offset)
+        member_since = self._member_since.get((request.group_id, request.member_id))
+        if deletion is None or member_since is None or deletion.number < member_since:
+            return False
+        # A member that always sends 0 must be able to commit again once it has noticed the new topic.
+        return offset.leader_epoch != 0 or self._clock.monotonic_ms() - deletion.time_ms < _UNNOTICED_MS
 
-        NONE for an offset of a deleted topic: it is ignored, because the old topic has no offsets any more.
+    def without_made_up_epoch(self, offset: OffsetToCommit) -> OffsetToCommit:
+        """Returns an offset that was not refused as it is stored.
+
+        A consumer that finds a leader epoch from before the topic's creation goes back to the first record (KIP-320).
+        That is right for an epoch of the deleted topic, but not for a made-up one, which is stored as unknown. 0 counts
+        as made up: Sarama 1.41 to 1.42.0 sends it, and so do programs that leave out franz-go's `EpochOffset.Epoch`.
         """
-        return [self._settled(offset) for offset in offsets]
-
-    def _settled(self, offset: OffsetToCommit) -> ErrorCode | None:
-        error = self.unknown(offset.topic, offset.partition, offset.topic_id)
-        if error is not ErrorCode.NONE:
-            return error
-        partition = self._image().topics[offset.topic].partitions[offset.partition]
-        is_of_deleted_topic = offset.leader_epoch is not None and offset.leader_epoch < partition.first_leader_epoch
-        return ErrorCode.NONE if is_of_deleted_topic else None
-
-    def without_unset_epoch(self, offset: OffsetToCommit, is_member: bool) -> OffsetToCommit:
-        """Some clients send 0 for an unknown leader epoch. In a topic that begins above 0, all their commits would be
-        lost: those of Sarama 1.41 to 1.42.0, and of programs that leave out franz-go's `EpochOffset.Epoch`.
-
-        But 0 is also the true epoch of most first topics of a name. So it counts if the sender is a member, and a topic
-        of this name was deleted just now. A tool may set the offsets of a new topic at once, and does not repeat it.
-        """
-        if offset.leader_epoch != 0 or self.unknown(offset.topic, offset.partition):
+        if not self._precedes_topic(offset):
             return offset
-        if self._image().topics[offset.topic].partitions[offset.partition].first_leader_epoch == 0:
-            return offset
-        deleted_ms = self._deleted_ms.get(offset.topic) if is_member else None
-        if deleted_ms is not None and self._is_recent(deleted_ms):
+        if offset.leader_epoch != 0 and self._deletion_with_epoch_of(offset) is not None:
             return offset
         # client case: leader-epoch-0
         return replace(offset, leader_epoch=None)
+
+    def _deletion_with_epoch_of(self, offset: OffsetToCommit) -> _Deletion | None:
+        """Returns the deletion of the previous topic of this name, if that topic can have had the offset's epoch."""
+        deletion = self._deletions.get(offset.topic)
+        if deletion is None or offset.leader_epoch is None or offset.leader_epoch < deletion.first_leader_epoch:
+            return None
+        return deletion if self._precedes_topic(offset) else None
+
+    def _precedes_topic(self, offset: OffsetToCommit) -> bool:
+        """Returns True if the offset's leader epoch is below the first one of its partition, which must exist."""
+        partition = self._image().topics[offset.topic].partitions[offset.partition]
+        return offset.leader_epoch is not None and offset.leader_epoch < partition.first_leader_epoch
 
     def unknown(self, name: str, partition: int, topic_id: TopicId | None = None) -> ErrorCode:
         """Returns the error if there is no such partition, or if the name belongs to a topic other than `topic_id`."""

@@ -152,12 +152,13 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         groups then.
         """
         self._context.factory.topics = ImageTopics(new)
-        deleted = {topic.name for topic in old.topics.values() if topic.topic_id not in new.topic_names}
-        self._commit_topics.deleted(deleted)
+        deleted = {topic.name: topic for topic in old.topics.values() if topic.topic_id not in new.topic_names}
+        if deleted:
+            self._commit_topics.note_deleted(deleted.values(), self.groups())
         for shard in self._active_shards():
             shard.topics_changed()
             if deleted:
-                shard.topics_deleted(deleted)
+                shard.topics_deleted(list(deleted))
 
     def _shard_of_group(self, group_id: str) -> GroupShard | ErrorCode:
         """Returns the shard like `_shard`, but refuses the empty id. Only offsets may be committed for it, as ever."""
@@ -315,31 +316,24 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard_of: Callable[[str], GroupShard | ErrorCode],
         write: Callable[[GroupShard, OffsetCommitRequest], Awaitable[OffsetCommitResult]],
     ) -> OffsetCommitResult:
-        """Writes the offsets that are for a partition that exists."""
+        """Writes the offsets that are for a partition that exists, and returns an error for all others."""
         topics = self._commit_topics
-        is_member = request.generation_or_member_epoch >= 0
         if not await topics.knows(request.offsets):
             return OffsetCommitResult((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
-        offsets = tuple(topics.without_unset_epoch(offset, is_member) for offset in request.offsets)
-        settled = topics.settled(offsets)
-        dropped = [offset for offset, error in zip(offsets, settled, strict=True) if error is ErrorCode.NONE]
-        if dropped:
-            logger.info(
-                "commit_for_deleted_topic_dropped group=%s member=%r offsets=%d partitions=%s",
-                *(request.group_id, request.member_id, len(dropped)),
-                ",".join(f"{offset.topic}-{offset.partition}" for offset in dropped[:10]),
-            )
-        left = tuple(offset for offset, error in zip(offsets, settled, strict=True) if error is None)
-        if not left:
-            return OffsetCommitResult(tuple(error or ErrorCode.NONE for error in settled))
+        refusals = topics.refusals(request)
+        accepted = tuple(
+            topics.without_made_up_epoch(offset)
+            for offset, refusal in zip(request.offsets, refusals, strict=True)
+            if refusal is ErrorCode.NONE
+        )
+        if not accepted:
+            return OffsetCommitResult(tuple(refusals))
         shard = shard_of(request.group_id)
         if isinstance(shard, ErrorCode):
-            return OffsetCommitResult(tuple(shard if error is None else error for error in settled))
-        result = await write(shard, replace(request, offsets=left))
-        if len(left) == len(offsets):
-            return result
+            return OffsetCommitResult(tuple(refusal or shard for refusal in refusals))
+        result = await write(shard, replace(request, offsets=accepted))
         errors = iter(result.errors)
-        return OffsetCommitResult(tuple(next(errors) if error is None else error for error in settled))
+        return OffsetCommitResult(tuple(refusal or next(errors) for refusal in refusals))
 
     async def end_transaction(
         self,

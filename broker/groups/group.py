@@ -128,7 +128,7 @@ class RemovesMembers(Group, Protocol):
         """Replies with a LeaveResult."""
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        """Returns the time left for each member and each client that was given a member id, for test clusters."""
+        """Returns the time left for each member and each client that was given a member id."""
 
 
 @runtime_checkable

@@ -164,7 +164,7 @@ CLIENT_CASES: Final = (
         library="Sarama, franz-go",
         versions="1.41 to 1.42.0, any",
         file="broker/groups/commit_topics.py",
-        what='In a commit, leader epoch 0 may mean "unknown"; such commits would be dropped.',
+        what='In a commit, leader epoch 0 may mean "unknown"; the next consumer would read everything again.',
         test="test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later",
         evidence=Evidence.REPLAY,
     ),

@@ -431,7 +431,8 @@ def test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_lat
         async with KafkaClient.connect(HOST, stage.port, "sarama") as client:
             response = await client.call("offset_commit", 7, group_id="g", member_id="", topics=(topic,))
         assert not response.topics[0].partitions[0].error_code
-        assert (await stage.broker.groups.fetch_offsets(fetch_request("g", ("t", 0)))).offsets[0].offset == 5
+        (fetched,) = (await stage.broker.groups.fetch_offsets(fetch_request("g", ("t", 0)))).offsets
+        assert (fetched.offset, fetched.leader_epoch) == (5, None)
 
     run(tmp_path, scenario)
 

@@ -262,7 +262,7 @@ class StreamsGroup:
         return member_to_remove(member_id, instance_id, member_id in self._state.members, holder_id)
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        """Returns the time left for each member, for test clusters."""
+        """Returns the time left for each member."""
         session_ms = self._session_ms
         timeouts = []
         for member_id, member in self._state.members.items():

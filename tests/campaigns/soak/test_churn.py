@@ -22,7 +22,7 @@ BOUNDED: Final = {
     "ActiveController.commit_seconds",
     "Callers._callers",
     "ClientWarnings._commits",
-    "CommitTopics._deleted_ms",
+    "CommitTopics._deletions",
     "EncodedTopics._encoded",
     "LastConnection._attempts",
     "LateCommits._last",

@@ -10,7 +10,14 @@ from typing import Any
 
 import pytest
 from harness import consumer_groups
-from harness.coordinator import CoordinatorUnderTest, commit_request, fetch_request, join_request
+from harness.coordinator import (
+    CoordinatorUnderTest,
+    commit_request,
+    end_marker,
+    fetch_request,
+    join_request,
+    transactional,
+)
 from harness.replicated_state_log import Batch
 from harness.virtual_loop import run_virtual
 from klamm.broker.coordination.effects import StateRecord
@@ -480,17 +487,108 @@ def test_rule_28_a_jump_of_the_clock_moves_expiry_alone() -> None:
     run(scenario)
 
 
+async def create_again(under_test: CoordinatorUnderTest, first_epoch: int) -> None:
+    """Replaces the topic t with a new one."""
+    under_test.log.first_leader_epoch = first_epoch
+    await under_test.metadata({"t": 3}, {"t": TopicId(int=100 + first_epoch)})
+
+
+async def join_as(under_test: CoordinatorUnderTest, protocol: str | None) -> dict[str, Any]:
+    """Joins the group g, unless there is no protocol. Returns the sender's arguments for `commit_request`."""
+    if protocol is None:
+        return {}
+    if protocol == "classic":
+        member_id, generation = await under_test.joined("g", session_timeout_ms=600_000)
+        return {"member_id": member_id, "generation": generation}
+    joined = await under_test.coordinator.consumer_group_heartbeat(consumer_groups.join_request("m", "t"))
+    return {"member_id": joined.member_id, "generation": joined.member_epoch, "understands_member_epochs": True}
+
+
+async def commit_5(
+    under_test: CoordinatorUnderTest, sender: dict[str, Any], epoch: int, in_transaction: bool = False
+) -> ErrorCode:
+    """Commits offset 5 of t-0 with this leader epoch, and returns the error."""
+    request = read_in_epoch(commit_request("g", {("t", 0): 5}, **sender), epoch)
+    if in_transaction:
+        result = await under_test.coordinator.commit_transaction_offsets(transactional(request))
+        assert await under_test.coordinator.end_transaction(0, end_marker(), 2) is NONE
+    else:
+        result = await under_test.coordinator.commit_offsets(request)
+    return result.errors[0]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("protocol", ["classic", "consumer", None])
+@pytest.mark.parametrize(("epoch", "stored_epoch"), [(0, None), (2, 2), (3, 3)])
+def test_rule_21_a_commit_is_stored_if_its_sender_was_no_member_when_the_topic_was_deleted(
+    epoch: int, stored_epoch: int | None, protocol: str | None, in_transaction: bool
+) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        await create_again(under_test, first_epoch=3)
+        sender = await join_as(under_test, protocol)
+        for topics in ({"t": 3, "other": 1}, {"t": 3}):  # the deletion of another topic changes nothing
+            await under_test.metadata(topics, {"t": under_test.image.topics["t"].topic_id})
+        assert await commit_5(under_test, sender, epoch, in_transaction) is NONE
+        (fetched,) = (await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))).offsets
+        assert (fetched.offset, fetched.leader_epoch) == (5, stored_epoch)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("epoch", [0, 2])
+def test_rule_21_an_offset_of_a_deleted_topic_gets_an_error(epoch: int, protocol: str, in_transaction: bool) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        member = await join_as(under_test, protocol)
+        await create_again(under_test, first_epoch=3)
+        expected = ErrorCode.ILLEGAL_GENERATION if in_transaction else ErrorCode.OFFSET_OUT_OF_RANGE
+        assert await commit_5(under_test, member, epoch, in_transaction) is expected
+        assert await committed(under_test) == {}
+        assert await commit_5(under_test, member, epoch=3) is NONE
+        assert await committed(under_test) == {("t", 0): 5}
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("epoch", [0, 2])
+def test_a_leader_epoch_that_the_deleted_topic_never_had_is_stored_as_unknown(epoch: int) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        await create_again(under_test, first_epoch=3)
+        member = await join_as(under_test, "classic")
+        await create_again(under_test, first_epoch=5)
+        assert await commit_5(under_test, member, epoch) is NONE
+        (fetched,) = (await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))).offsets
+        assert (fetched.offset, fetched.leader_epoch) == (5, None)
+
+    run(scenario)
+
+
+def test_only_the_latest_deletions_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        member = await join_as(under_test, "classic")
+        await create_again(under_test, first_epoch=3)
+        await asyncio.sleep(400)
+        assert await commit_5(under_test, member, epoch=2) is ErrorCode.OFFSET_OUT_OF_RANGE
+        for topics in ({"t": 3, "other": 1}, {"t": 3}):
+            await under_test.metadata(topics, {"t": under_test.image.topics["t"].topic_id})
+        assert await commit_5(under_test, member, epoch=2) is NONE
+
+    monkeypatch.setattr("klamm.broker.groups.commit_topics.DELETIONS_MAX", 1)
+    run(scenario)
+
+
 def test_a_commit_by_name_for_a_topic_that_was_created_again_does_not_count_for_the_new_one() -> None:
     """The consumer has not noticed yet. The leader epoch of the last record that it read is that of the old topic."""
 
     async def scenario(under_test: CoordinatorUnderTest) -> None:
-        under_test.log.first_leader_epoch = 3
-        await under_test.metadata(topics={"t": 3})
-        request = commit_request("g", {("t", 0): 100, ("t", 1): 5, ("t", 2): 7, ("t", 3): 1})
+        member = await join_as(under_test, "classic")
+        await create_again(under_test, first_epoch=3)
+        request = commit_request("g", {("t", 0): 100, ("t", 1): 5, ("t", 2): 7, ("t", 3): 1}, **member)
         epochs = (LeaderEpoch(2), LeaderEpoch(3), None, None)
         offsets = (replace(offset, leader_epoch=epoch) for offset, epoch in zip(request.offsets, epochs, strict=True))
         result = await under_test.coordinator.commit_offsets(replace(request, offsets=tuple(offsets)))
-        assert result.errors == (NONE, NONE, NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        assert result.errors == (ErrorCode.OFFSET_OUT_OF_RANGE, NONE, NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         assert await committed(under_test) == {("t", 1): 5, ("t", 2): 7}
 
     run(scenario)
@@ -575,9 +673,9 @@ def test_leader_epoch_0_of_a_member_means_a_topic_of_the_name_that_was_deleted_j
         under_test.log.first_leader_epoch = 3
         await under_test.metadata(topic_ids={"t": TopicId(int=77)})
         request = with_epoch_0(commit_request("g", {("t", 0): 1000}, generation=generation, member_id=member_id))
-        assert (await coordinator.commit_offsets(request)).errors == (NONE,)
+        assert (await coordinator.commit_offsets(request)).errors == (ErrorCode.OFFSET_OUT_OF_RANGE,)
         assert await committed(under_test) == {}
-        assert "commit_for_deleted_topic_dropped group=g" in caplog.text
+        assert "commit_for_deleted_topic_refused group=g" in caplog.text
         assert (await coordinator.commit_offsets(with_epoch_0(commit_request("tool", {("t", 0): 5})))).errors == (NONE,)
         assert await committed(under_test, "tool") == {("t", 0): 5}
         await asyncio.sleep(300)

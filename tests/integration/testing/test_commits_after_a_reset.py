@@ -1,0 +1,35 @@
+"""A test's commits do not depend on earlier tests that used the same topic name."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from klamm.testing import Kit
+
+pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings]
+
+TIMEOUT_S = 60
+
+
+@pytest.mark.parametrize(("protocol", "in_transaction"), [("classic", True), ("consumer", False)])
+def test_a_commit_with_leader_epoch_0_is_stored_in_each_run(klamm: Kit, protocol: str, in_transaction: bool) -> None:
+    servers = {"bootstrap.servers": klamm.bootstrap_servers}
+    settings = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": "false"}
+    for _ in range(2):
+        klamm.topic("orders").seed([b"order"])
+        with Consumer({**servers, **settings, "group.protocol": protocol}) as consumer:
+            consumer.subscribe(["orders"])
+            record = consumer.poll(TIMEOUT_S)
+            assert record is not None and record.value() == b"order"
+            offsets = [TopicPartition("orders", record.partition() or 0, 1, leader_epoch=0)]
+            if in_transaction:
+                with Producer({**servers, "transactional.id": "billing"}) as producer:
+                    producer.init_transactions(TIMEOUT_S)
+                    producer.begin_transaction()
+                    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
+                    producer.commit_transaction(TIMEOUT_S)
+            else:
+                consumer.commit(offsets=offsets, asynchronous=False)
+            (committed,) = consumer.committed([TopicPartition("orders", offsets[0].partition)], TIMEOUT_S)
+            assert committed.offset == 1
+        klamm.reset()
