@@ -437,6 +437,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
         """Deletes groups without members, with their offsets and their settings."""
+        if group_ids:  # their settings may just have been changed through another broker
+            await self._refresh.wait_briefly()
         return await ask_each(group_ids, self._delete_group)
 
     async def _delete_group(self, group_id: str) -> ErrorCode:

@@ -75,7 +75,7 @@ class OffsetRemoval:
         shard = self._shard
         entry = shard.entries.get(group_id)
         if entry is None:
-            return ErrorCode.GROUP_ID_NOT_FOUND
+            return await self._confirm_absence() or ErrorCode.GROUP_ID_NOT_FOUND
         shard.queue.flush()
         error = entry.machine.check_delete()
         if error is not ErrorCode.NONE:
@@ -92,11 +92,22 @@ class OffsetRemoval:
         try:
             left = self._queue_tombstones(gone, entry, lambda error: shard.waiters.respond(ticket, error))
             if not left:
-                return ErrorCode.NONE
+                return await self._confirm_absence()
             error: ErrorCode = await future
         finally:
             shard.waiters.end(ticket)
         return error_of_append(error)
+
+    async def _confirm_absence(self) -> ErrorCode:
+        """Returns NONE once it is certain that no later coordinator has what this shard lacks now (rule 21).
+
+        The tombstones of an earlier attempt may not be replicated yet, or another broker may have taken over.
+        """
+        shard = self._shard
+        error = shard.check() or await shard.committed_through(shard.log.log_end_offset())
+        if error is not ErrorCode.NONE:
+            return error_of_append(error)
+        return ErrorCode.NONE if await shard.log.still_leads() else ErrorCode.NOT_COORDINATOR
 
     def _queue_tombstones(self, gone: Sequence[Change], entry: GroupEntry | None, done: _Done) -> bool:
         """Appends the tombstones in several batches, the group's own last. False: there is nothing to append.

@@ -233,6 +233,7 @@ async def play(loop: VirtualLoop, seed: int) -> World:
     }
     world = World(random, log, brokers)
     for under_test in brokers.values():
+        under_test.on_command = world.metadata
         await under_test.coordinator.start()
     await world.move()
     for number in range(STEPS):
