@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import zip_longest
-from typing import Final
+from typing import Final, NamedTuple
 
 from ..client.structs import EARLIEST
 from ..proto.errors import OffsetNotAvailableError, OffsetOutOfRangeError
@@ -20,8 +20,26 @@ from .target import Target
 _ATTEMPTS: Final = 5
 _TOMBSTONE: Final = b""
 
-Keys = dict[bytes, tuple[int, bytes]]
-"""By the digest of a key: the offset of its last committed record, and the digest of that record."""
+
+class _Batch(NamedTuple):
+    """A batch without its leader epoch, which each cluster sets for itself."""
+
+    header: RecordBatchHeader
+    records: bytes
+
+
+class _LastRecord(NamedTuple):
+    """The last committed record of a key."""
+
+    offset: int
+    digest: bytes
+
+    def is_live(self, start: int) -> bool:
+        """Returns True if the key has a value in a log that begins at `start`."""
+        return self.offset >= start and self.digest != _TOMBSTONE
+
+
+_NO_RECORD: Final = _LastRecord(-1, _TOMBSTONE)
 
 
 def difference(migration: Migration, partition: TopicPartition, *, is_compacted: bool, end: int) -> str:
@@ -35,22 +53,24 @@ def difference(migration: Migration, partition: TopicPartition, *, is_compacted:
                 return _differing_batch(migration, partition, end)
             if differing := _differing_keys(migration, partition, end):
                 # A key that is deleted and compacted between the two reads differs only once.
-                differing = {
-                    key: at for key, at in _differing_keys(migration, partition, end).items() if key in differing
-                }
+                second_look = _differing_keys(migration, partition, end)
+                differing = {key: offset for key, offset in second_look.items() if key in differing}
             return f"the key at offset {min(differing.values())} has another last record" if differing else ""
         except OffsetOutOfRangeError:  # retention was quicker
             continue
     return "it cannot be compared, because its records are deleted faster than they are read"
 
 
-def is_same_batch(one: RecordBatchHeader, other: RecordBatchHeader) -> bool:
-    """True unless the headers prove that the batches differ. Compaction may have changed either one."""
-    if any(
-        each.record_count <= each.last_offset_delta or each.attributes & DELETE_HORIZON_FLAG for each in (one, other)
-    ):
+def is_same_batch(theirs: RecordBatchHeader, ours: RecordBatchHeader) -> bool:
+    """Returns True unless the headers prove that the batches differ. Compaction may have changed either one."""
+    if _was_compacted(theirs) or _was_compacted(ours):
         return True
-    return (one.base_offset, one.crc) == (other.base_offset, other.crc)
+    return theirs.base_offset == ours.base_offset and theirs.crc == ours.crc
+
+
+def _was_compacted(header: RecordBatchHeader) -> bool:
+    has_gaps = header.record_count <= header.last_offset_delta
+    return has_gaps or bool(header.attributes & DELETE_HORIZON_FLAG)
 
 
 def _common_start(migration: Migration, partition: TopicPartition) -> int:
@@ -61,57 +81,69 @@ def _common_start(migration: Migration, partition: TopicPartition) -> int:
 
 
 def _differing_batch(migration: Migration, partition: TopicPartition, end: int) -> str:
+    """Describes the first batch below `end` that differs, or returns ""."""
     start = _common_start(migration, partition)
 
-    def read(side: Source | Target) -> Iterator[tuple[RecordBatchHeader, bytes]]:
+    def read(side: Source | Target) -> Iterator[_Batch]:
         for fetched in _fetches(migration, side, partition, start, end):
-            for at, header in batches(fetched.records):
+            for position, header in batches(fetched.records):
                 if header.base_offset < end:
-                    records = fetched.records[at + HEADER_SIZE : at + header.size_bytes]
-                    yield header.replace(partition_leader_epoch=0), records
+                    records = fetched.records[position + HEADER_SIZE : position + header.size_bytes]
+                    yield _Batch(header.replace(partition_leader_epoch=0), records)
 
     for theirs, ours in zip_longest(read(migration.source), read(migration.target)):
         if theirs != ours:
-            return f"the records differ from offset {min(each[0].base_offset for each in (theirs, ours) if each)} on"
+            offset = min(batch.header.base_offset for batch in (theirs, ours) if batch)
+            return f"the records differ from offset {offset} on"
     return ""
 
 
 def _differing_keys(migration: Migration, partition: TopicPartition, end: int) -> dict[bytes, int]:
     """Returns the keys that differ, each with an offset. A key with a record beyond `end` cannot be compared."""
     start = _common_start(migration, partition)
-    theirs, their_end = _keys(migration, migration.source, partition, start)
-    ours, our_end = _keys(migration, migration.target, partition, start)
-    start, end = _common_start(migration, partition), min(end, their_end, our_end)
+    their_records, their_end = _last_records(migration, migration.source, partition, start)
+    our_records, our_end = _last_records(migration, migration.target, partition, start)
+    start = _common_start(migration, partition)  # retention may have moved it during the reads
+    end = min(end, their_end, our_end)
+
     differing = {}
-    for key in theirs.keys() | ours.keys():
-        lasts = [each.get(key, (-1, _TOMBSTONE)) for each in (theirs, ours)]
-        one, other = (each if each[0] >= start and each[1] != _TOMBSTONE else None for each in lasts)
-        if one != other and max(lasts)[0] < end:
-            differing[key] = max(lasts)[0]
+    for key in their_records.keys() | our_records.keys():
+        theirs = their_records.get(key, _NO_RECORD)
+        ours = our_records.get(key, _NO_RECORD)
+        is_live = theirs.is_live(start) or ours.is_live(start)
+        newest_offset = max(theirs.offset, ours.offset)
+        if is_live and theirs != ours and newest_offset < end:
+            differing[key] = newest_offset
     return differing
 
 
-def _keys(migration: Migration, side: Source | Target, partition: TopicPartition, start: int) -> tuple[Keys, int]:
-    """Reads up to the present end, because a record may have been removed for a newer one. Returns that end, too."""
-    keys: Keys = {}
+def _last_records(
+    migration: Migration, side: Source | Target, partition: TopicPartition, start: int
+) -> tuple[dict[bytes, _LastRecord], int]:
+    """Returns the last record of each key, by the key's digest, and the offset up to which it has read.
+
+    It reads up to the present end, because a record may have been removed for a newer one.
+    """
+    last_records = {}
     end = start
     for fetched in _fetches(migration, side, partition, start, None):
-        aborted, end = AbortedBatches(fetched.aborted), fetched.bounds.stable
-        for at, header in batches(fetched.records):
-            if aborted.include(fetched.records, at, header) or header.is_control or not header.record_count:
+        aborted = AbortedBatches(fetched.aborted)
+        end = fetched.bounds.stable
+        for position, header in batches(fetched.records):
+            if aborted.include(fetched.records, position, header) or header.is_control or not header.record_count:
                 continue
-            for record in read_batch(fetched.records[at : at + header.size_bytes]):
+            for record in read_batch(fetched.records[position : position + header.size_bytes]):
                 if record.key is not None:
                     content = repr((record.timestamp, record.headers)).encode()
                     digest = _TOMBSTONE if record.value is None else _digest(content + record.value)
-                    keys[_digest(record.key)] = record.offset, digest
-    return keys, end
+                    last_records[_digest(record.key)] = _LastRecord(record.offset, digest)
+    return last_records, end
 
 
 def _fetches(
     migration: Migration, side: Source | Target, partition: TopicPartition, offset: int, end: int | None
 ) -> Iterator[Fetched]:
-    """Without an `end`, it reads committed records until there are no more."""
+    """Yields the fetches from `offset` to `end`. Without an `end`, it reads all committed records."""
 
     def fetch() -> Fetched:
         fetched = side.read(partition, offset, committed=end is None)
@@ -122,7 +154,8 @@ def _fetches(
     while end is None or offset < end:
         fetched = migration.source.patiently(fetch)
         yield fetched
-        before, offset = offset, max((header.next_offset for _, header in batches(fetched.records)), default=offset)
+        before = offset
+        offset = max((header.next_offset for _, header in batches(fetched.records)), default=offset)
         if offset == before or (end is None and offset >= fetched.bounds.stable):
             return
 

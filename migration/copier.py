@@ -33,7 +33,7 @@ _WAIT_MS: Final = 200
 
 
 class Progress(NamedTuple):
-    """Sums of offsets. They begin where this run has found the copies."""
+    """How far a run has come. `copied` and `total` count offsets, from where the copies ended when it began."""
 
     copied: int = 0
     total: int = 0
@@ -41,8 +41,16 @@ class Progress(NamedTuple):
     partitions: int = 0
 
 
+class _RunningFetch(NamedTuple):
+    future: Future[None]
+    copies: list[PartitionCopy]
+
+
 class Copier:
-    """`problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups"."""
+    """Copies the chosen topics, with their groups, rights and schemas.
+
+    `problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups".
+    """
 
     def __init__(
         self, migration: Migration, on_event: Callable[[str], None], on_progress: Callable[[Progress], None]
@@ -50,7 +58,8 @@ class Copier:
         self.problems: dict[str, str] = {}
         self.progress = Progress()
         self._migration = migration
-        self._on_event, self._on_progress = on_event, on_progress
+        self._on_event = on_event
+        self._on_progress = on_progress
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._topic_problems: dict[str, str] = {}
         self._promoted: dict[TopicPartition, int] = {}
@@ -59,9 +68,10 @@ class Copier:
         self._schemas: Imported | None = None
         self._threads = ThreadPoolExecutor(_FETCHES_MAX + 2)
         self._append_threads = ThreadPoolExecutor(_APPENDS_MAX)
-        self._fetches: dict[int, tuple[Future[None], list[PartitionCopy]]] = {}  # by broker
+        self._fetches: dict[int, _RunningFetch] = {}  # by broker
         self._background: dict[Callable[[], None], Future[None]] = {}
-        self._refresh_at = self._leaders_at = 0.0
+        self._refresh_at = 0.0
+        self._leaders_at = 0.0
         self._has_changed_topics = False
         self._caught_up_since_ms = now_ms()
 
@@ -69,7 +79,8 @@ class Copier:
         """Copies until it is interrupted. With `once`, until it has all that the source had at the start.
 
         :param again: topics whose copies are deleted first
-        :raises KafkaError, RegistryError: it cannot begin. Later errors are retried, and are in `problems`
+        :raises KafkaError: it cannot begin. Later errors are retried, and are in `problems`
+        :raises RegistryError: the schemas cannot be copied at the start
         """
         try:
             self._begin(again)
@@ -87,8 +98,9 @@ class Copier:
             self._write_notes(is_running=False)
 
     def _begin(self, again: Collection[str]) -> None:
+        """Copies what must be there before any record, and deletes the copies that are to be made again."""
         migration = self._migration
-        pairs = {each.name: each for each in survey(migration)}
+        pairs = {pair.name: pair for pair in survey(migration)}
         for name in again:
             pair = pairs.get(name)
             if pair is None or pair.source is None or (pair.target is not None and not pair.target.copy_of):
@@ -108,62 +120,80 @@ class Copier:
             self._refresh_at = 0.0 if self._has_changed_topics else time.monotonic() + REFRESH_S
             if not once and not self._has_changed_topics:
                 self._start(self._keep_up)
+
         now = time.monotonic()
-        for broker_id, (future, _) in list(self._fetches.items()):
-            if future.done():
-                del self._fetches[broker_id]
-                future.result()
+        self._collect_fetches()
         wanted = self._copies_to_continue()
         if once:
-            unfinished = (each for each in wanted if each.note.caught_up_ms < self._caught_up_since_ms)
-            wanted = [each for each in unfinished if not each.has_failed_for(PATIENCE_S)]
-        if now >= self._leaders_at and any(each.failing_since for each in wanted):
+            wanted = [copy for copy in wanted if not self._has_caught_up(copy) and not copy.has_failed_for(PATIENCE_S)]
+        if now >= self._leaders_at and any(copy.failing_since for copy in wanted):
             with suppress(KafkaError):  # the partitions report it
                 self._migration.source.refresh()
             self._leaders_at = time.monotonic() + RETRY_S
-        self._start_fetches([each for each in wanted if each.retry_at <= now])
+        self._start_fetches([copy for copy in wanted if copy.retry_at <= now])
+
         if self._fetches:
-            wait([future for future, _ in self._fetches.values()], RETRY_S, FIRST_COMPLETED)
+            wait([fetch.future for fetch in self._fetches.values()], RETRY_S, FIRST_COMPLETED)
         elif wanted or self._has_changed_topics or not once:
             time.sleep(RETRY_S)
         return bool(wanted or self._fetches or self._has_changed_topics)
 
+    def _has_caught_up(self, copy: PartitionCopy) -> bool:
+        return copy.note.caught_up_ms >= self._caught_up_since_ms
+
+    def _collect_fetches(self) -> None:
+        """Forgets the fetches that have ended, and raises their unexpected errors."""
+        for broker_id, fetch in list(self._fetches.items()):
+            if fetch.future.done():
+                del self._fetches[broker_id]
+                fetch.future.result()
+
     def _start_fetches(self, due: list[PartitionCopy]) -> None:
-        busy = {each.name for _, copies in self._fetches.values() for each in copies}
+        """Starts a fetch for each leader of these partitions that has none running."""
+        busy = {copy.name for fetch in self._fetches.values() for copy in fetch.copies}
         by_leader: dict[int, list[PartitionCopy]] = {}
-        for each in due:
-            if each.name not in busy:
-                by_leader.setdefault(self._migration.source.leader_of(each.name), []).append(each)
+        for copy in due:
+            if copy.name not in busy:
+                leader = self._migration.source.leader_of(copy.name)
+                by_leader.setdefault(leader, []).append(copy)
+
         for broker_id, copies in by_leader.items():
             if broker_id not in self._fetches:
                 random.shuffle(copies)  # a response has room only for the first ones
-                self._fetches[broker_id] = self._threads.submit(self._fetch, broker_id, copies), copies
+                future = self._threads.submit(self._fetch, broker_id, copies)
+                self._fetches[broker_id] = _RunningFetch(future, copies)
 
     def _fetch(self, broker_id: int, copies: list[PartitionCopy]) -> None:
-        found = self._append_threads.map(PartitionCopy.position, copies)
-        positions = {each: position for each, position in zip(copies, found, strict=True) if position is not None}
+        """Fetches once from a broker, and waits until the records are appended to the copies."""
+        positions = self._append_threads.map(PartitionCopy.position, copies)
+        ready = {copy: position for copy, position in zip(copies, positions, strict=True) if position is not None}
         asked_ms = now_ms()
-        wanted = {each.name: position for each, position in positions.items()}
+        wanted = {copy.name: position for copy, position in ready.items()}
         try:
             fetched = self._migration.source.fetch(broker_id, wanted, _WAIT_MS)
         except KafkaError as error:
             fetched = dict.fromkeys(wanted, error)
-        list(self._append_threads.map(lambda each: each.take(fetched[each.name], asked_ms), positions))
+        list(self._append_threads.map(lambda copy: copy.take(fetched[copy.name], asked_ms), ready))
 
     def _copies_to_continue(self) -> list[PartitionCopy]:
-        """Also reports problems and progress."""
+        """Returns the copies whose topics are not stopped, and reports problems and progress."""
         copies = list(self._copies.values())
-        stopped = {each.name.topic: each.note.stopped for each in copies if each.note.stopped} | self._topic_problems
-        failing = {each.name.topic: each.note.error for each in copies if each.has_failed_for(REFRESH_S)}
-        for topic in {each.name.topic for each in copies} | stopped.keys():
+        stopped = {copy.name.topic: copy.note.stopped for copy in copies if copy.note.stopped}
+        stopped |= self._topic_problems
+        failing = {copy.name.topic: copy.note.error for copy in copies if copy.has_failed_for(REFRESH_S)}
+        for topic in {copy.name.topic for copy in copies} | stopped.keys():
             self._report(f"topic {topic}", stopped.get(topic) or failing.get(topic, ""))
-        wanted = [each for each in copies if each.name.topic not in stopped]
-        copied = sum(each.copied for each in wanted)
-        left = sum(max(0, each.note.source_end - each.end) for each in wanted)
-        caught_up = sum(each.note.caught_up_ms >= self._caught_up_since_ms for each in wanted)
-        self.progress = Progress(copied, copied + left, caught_up, len(wanted))
-        self._on_progress(self.progress)
+
+        wanted = [copy for copy in copies if copy.name.topic not in stopped]
+        self._report_progress(wanted)
         return wanted
+
+    def _report_progress(self, copies: list[PartitionCopy]) -> None:
+        copied = sum(copy.copied for copy in copies)
+        left = sum(max(0, copy.note.source_end - copy.end) for copy in copies)
+        caught_up = sum(self._has_caught_up(copy) for copy in copies)
+        self.progress = Progress(copied, copied + left, caught_up, len(copies))
+        self._on_progress(self.progress)
 
     # --- topics ----------------------------------------------------------------------------------------------
 
@@ -171,24 +201,40 @@ class Copier:
         """Creates and changes topics, and begins or ends the copying of their partitions."""
         self._has_changed_topics = False
         pairs = survey(self._migration, checks_patterns=False)
-        refusals = {each.name: self._complete(each) for each in pairs if each.lacks_something}
+        refusals = {pair.name: self._complete(pair) for pair in pairs if pair.lacks_something}
         self._has_changed_topics = not all(refusals.values())  # the next survey has them
-        targets = (each.target for each in pairs if each.target is not None and each.is_promoted)
-        self._promoted = {name: end for each in targets for name, end in each.promoted_at.items()}
-        problems = {each.name: problem for each in pairs if (problem := each.problem or refusals.get(each.name))}
-        notes, copies = None, {}
+
+        promoted = (pair.target for pair in pairs if pair.target is not None and pair.is_promoted)
+        self._promoted = {name: end for topic in promoted for name, end in topic.promoted_at.items()}
+
+        problems = {}
         for pair in pairs:
-            for name in pair.partitions if pair.name not in problems and not pair.is_promoted else ():
-                assert pair.source is not None and pair.target is not None
-                copy = self._copies.get(name)
-                if copy is None or copy.target_id != pair.target.info.topic_id:
-                    notes = self._migration.target.notes() if notes is None else notes
-                    copy = PartitionCopy(self._migration, pair, name, notes.get(name, Note()))
-                copy.settings, copies[name] = pair.source.settings, copy
+            if problem := pair.problem or refusals.get(pair.name):
+                problems[pair.name] = problem
+        copies = self._copies_of([pair for pair in pairs if pair.name not in problems and not pair.is_promoted])
+
+        # Nothing else would clear the problem of a topic that was deleted or promoted.
         for topic in {name.topic for name in self._copies} | self._topic_problems.keys():
             if topic not in problems and TopicPartition(topic, 0) not in copies:
                 self.problems.pop(f"topic {topic}", None)
-        self._copies, self._topic_problems = copies, problems
+        self._copies = copies
+        self._topic_problems = problems
+
+    def _copies_of(self, pairs: list[Pair]) -> dict[TopicPartition, PartitionCopy]:
+        """Returns a copy for each partition of these topics. Those that are already running are kept."""
+        notes = None  # read only if a copy is new
+        copies = {}
+        for pair in pairs:
+            for name in pair.partitions:
+                assert pair.source is not None and pair.target is not None
+                copy = self._copies.get(name)
+                if copy is None or copy.target_id != pair.target.info.topic_id:
+                    if notes is None:
+                        notes = self._migration.target.notes()
+                    copy = PartitionCopy(self._migration, pair, name, notes.get(name, Note()))
+                copy.settings = pair.source.settings
+                copies[name] = copy
+        return copies
 
     def _complete(self, pair: Pair) -> str:
         """Gives Klamm the topic, partitions and settings that it lacks. Returns why it has refused, or ""."""
@@ -210,15 +256,16 @@ class Copier:
     # --- in the background -----------------------------------------------------------------------------------
 
     def _keep_up(self) -> None:
+        """Brings ACLs, schemas and groups up to date."""
         migration = self._migration
-        ends = {name: each.end for name, each in self._copies.items() if not each.note.stopped}
+        ends = {name: copy.end for name, copy in self._copies.items() if not copy.note.stopped}
         self._attempt("ACLs", self._follow_acls)
         self._attempt("schemas", self._copy_schemas)
         self._attempt("settings of groups", lambda: copy_group_settings(migration))
         self._attempt("groups", lambda: self._groups.copy(ends))
 
     def _start(self, work: Callable[[], None]) -> None:
-        """Does nothing if the same work is still running."""
+        """Starts work in the background, unless the same work is still running."""
         if (last := self._background.get(work)) is not None:
             if not last.done():
                 return
@@ -235,25 +282,28 @@ class Copier:
         self._acls = copy_acls(self._migration, self._acls)
 
     def _write_notes(self, *, is_running: bool = True) -> None:
-        """Also renews the notes of promotions, which would otherwise expire."""
-        copies, target = self._copies, self._migration.target
-        own = {f"topic {name.topic}" for name in copies}
-        others = "; ".join(f"{what}: {problem}" for what, problem in dict(self.problems).items() if what not in own)
-        notes = {
-            name: replace(
-                each.note,
+        """Stores the note of each partition, and renews those of promotions, which would otherwise expire."""
+        copies = self._copies
+        target = self._migration.target
+        problems = dict(self.problems)  # other threads change them
+        with_own_note = {f"topic {name.topic}" for name in copies}
+        others = "; ".join(f"{what}: {problem}" for what, problem in problems.items() if what not in with_own_note)
+
+        notes = {}
+        for name, copy in copies.items():
+            note = replace(
+                copy.note,
                 copier_ms=now_ms() if is_running else 0,
-                error=each.note.error if each.has_failed_for(REFRESH_S) else "",
-                copier_problems="" if name.partition else others,
-            ).at(each.end)
-            for name, each in copies.items()
-        }
+                error=copy.note.error if copy.has_failed_for(REFRESH_S) else "",
+                copier_problems=others if name.partition == 0 else "",
+            )
+            notes[name] = note.at(copy.end)
         self._attempt("notes", lambda: target.commit(NOTES, notes))
         with suppress(KafkaError):  # the topic was deleted
             target.commit(PROMOTIONS, self._promoted)
 
     def _attempt(self, what: str, work: Callable[[], str | None]) -> None:
-        """`work` may return a problem."""
+        """Does the work, and reports the problem that it returns or raises."""
         try:
             self._report(what, work() or "")
         except (KafkaError, RegistryError) as error:

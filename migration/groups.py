@@ -16,66 +16,103 @@ from .source import SourceGroup
 from .survey import Migration
 from .target import NOTES, PROMOTIONS
 
+_Offsets = dict[TopicPartition, OffsetAndMetadata]
+
 
 def source_groups(migration: Migration, topics: Collection[str], *, final: bool = False) -> list[SourceGroup]:
-    """Like `Source.groups`, but without the notes of a migration into the source."""
-    found = migration.source.patiently(lambda: migration.source.groups(topics, final=final)) if topics else []
-    return sorted((each for each in found if each.name not in (NOTES, PROMOTIONS)), key=lambda each: each.name)
+    """Returns the groups of `Source.groups`, sorted by name and without the notes of a migration into the source."""
+    if not topics:
+        return []
+    source = migration.source
+    groups = source.patiently(lambda: source.groups(topics, final=final))
+    ordinary = [group for group in groups if group.name not in (NOTES, PROMOTIONS)]
+    return sorted(ordinary, key=lambda group: group.name)
 
 
-def behind(group: SourceGroup, ours: Mapping[TopicPartition, int]) -> dict[TopicPartition, OffsetAndMetadata]:
+def behind(group: SourceGroup, ours: Mapping[TopicPartition, int]) -> _Offsets:
     """Returns the offsets of a group that Klamm has not reached. Pure."""
-    return {name: each for name, each in group.offsets.items() if ours.get(name, -1) < each.offset}
+    return {partition: theirs for partition, theirs in group.offsets.items() if ours.get(partition, -1) < theirs.offset}
 
 
 class GroupCopy:
-    """Copies offsets again and again."""
+    """Keeps the offsets of groups on Klamm up to date with those at the source."""
 
     def __init__(self, migration: Migration) -> None:
         self._migration = migration
         # A busy group is always ahead of a copy that lags, so each offset is kept until the records have arrived.
-        self._waiting: dict[tuple[str, TopicPartition], OffsetAndMetadata] = {}
+        self._waiting: dict[str, _Offsets] = {}  # by group
 
     def copy(self, ends: Mapping[TopicPartition, int]) -> str:
-        """Takes the ends of the copies. Returns what Klamm has refused, or ""."""
-        admin, refused = self._migration.target.admin, []
-        waiting, self._waiting = self._waiting, {}
-        for group in source_groups(self._migration, {name.topic for name in ends}):
-            ours = self._migration.target.offsets_of(group.name, is_share_group=group.is_share_group)
-            due = {}
-            for name, newest in behind(group, ours).items():
-                older = min(waiting.get((group.name, name), newest), newest)
-                reached = [each for each in (older, newest) if ours.get(name, -1) < each.offset <= ends.get(name, -1)]
-                if reached:
-                    due[name] = reached[-1]
-                if newest not in reached:
-                    self._waiting[group.name, name] = older if older.offset > ends.get(name, -1) else newest
+        """Copies the offsets whose records have arrived. Returns what Klamm has refused, or "".
+
+        :param ends: the end offset of each partition's copy
+        """
+        waited = self._waiting
+        self._waiting = {}
+        refusals = []
+        for group in source_groups(self._migration, {partition.topic for partition in ends}):
+            due = self._due_offsets(group, ends, waited.get(group.name, {}))
+            if not due:
+                continue
             try:
-                if due and group.is_share_group:
-                    admin.alter_share_group_offsets(group.name, {name: each.offset for name, each in due.items()})
-                elif due:
-                    admin.alter_consumer_group_offsets(group.name, due)
-            except NonEmptyGroupError:  # it has moved. A promotion checks that it is not behind
+                self._store(group, due)
+            except NonEmptyGroupError:  # it already runs on Klamm. A promotion checks that it is not behind
                 continue
             except KafkaError as error:
-                refused.append(f"{group.name}: {error}")
-        return "; ".join(refused)
+                refusals.append(f"{group.name}: {error}")
+        return "; ".join(refusals)
+
+    def _due_offsets(self, group: SourceGroup, ends: Mapping[TopicPartition, int], waited: _Offsets) -> _Offsets:
+        """Returns the offsets of a group that can be stored now, and remembers those that must wait.
+
+        :param waited: the offsets that had to wait in the previous call
+        """
+        ours = self._migration.target.offsets_of(group.name, is_share_group=group.is_share_group)
+        due = {}
+        waiting = {}
+        for partition, newest in behind(group, ours).items():
+            end = ends.get(partition, -1)
+            older = min(waited.get(partition, newest), newest)  # the group may have gone back at the source
+            if newest.offset <= end:
+                due[partition] = newest
+            elif older.offset <= end:
+                waiting[partition] = newest
+                if older.offset > ours.get(partition, -1):
+                    due[partition] = older
+            else:
+                waiting[partition] = older
+        self._waiting[group.name] = waiting
+        return due
+
+    def _store(self, group: SourceGroup, offsets: _Offsets) -> None:
+        admin = self._migration.target.admin
+        if group.is_share_group:
+            start_offsets = {partition: start.offset for partition, start in offsets.items()}
+            admin.alter_share_group_offsets(group.name, start_offsets)
+        else:
+            admin.alter_consumer_group_offsets(group.name, offsets)
 
 
 def group_settings(migration: Migration) -> dict[str, dict[str, str]]:
-    """Returns those of the source, without the ones that only a cluster itself may set."""
-    found = migration.source.patiently(migration.source.group_settings)
-    return {name: {key: own[key] for key in own.keys() - AUTHOR_KEYS.values()} for name, own in found.items()}
+    """Returns the settings of the source's groups, without those that only a cluster itself may set."""
+    by_group = migration.source.patiently(migration.source.group_settings)
+    return {
+        group: {key: value for key, value in settings.items() if key not in AUTHOR_KEYS.values()}
+        for group, settings in by_group.items()
+    }
 
 
 def copy_group_settings(migration: Migration) -> str:
-    """A group that has settings on Klamm keeps them. Returns what Klamm has refused, or ""."""
-    admin, refused = migration.target.admin, []
+    """Copies the settings of the groups that have none on Klamm. Returns what Klamm has refused, or ""."""
     theirs = group_settings(migration)
-    ours = admin.list_config_resources([ConfigResourceType.GROUP]) if theirs else []
-    for name in sorted(theirs.keys() - {each.name for each in ours}):
+    if not theirs:
+        return ""
+    admin = migration.target.admin
+    configured = {resource.name for resource in admin.list_config_resources([ConfigResourceType.GROUP])}
+    refusals = []
+    for group in sorted(theirs.keys() - configured):
         try:
-            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, name, theirs[name])])
+            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, theirs[group])])
         except KafkaError as error:
-            refused.append(str(error))
-    return "; ".join(refused)
+            refusals.append(str(error))
+    return "; ".join(refusals)

@@ -26,7 +26,10 @@ _NO_COPIER: Final = "nothing copies it. Run `klamm migrate copy`, or look at its
 
 @dataclass(slots=True)
 class PlannedTopic:
-    """`action` is "create", "continue", "promoted" or "stop". `settings` are those that the copier would set."""
+    """What a copy would do with one topic.
+
+    `action` is "create", "continue", "promoted" or "stop". `settings` are those that the copier would set.
+    """
 
     name: str
     action: str
@@ -53,61 +56,87 @@ class Plan:
 
 
 def plan(migration: Migration) -> Plan:
-    """Reads both sides."""
-    source, admin, now = migration.source, migration.target.admin, snapshot(migration)
-    sizes, found = source.patiently(source.sizes), Plan(groups=[each.name for each in now.groups])
+    """Returns what a copy would do, after reading both sides."""
+    source = migration.source
+    now = snapshot(migration)
+    sizes = source.patiently(source.sizes)
+    planned = Plan(groups=[group.name for group in now.groups])
     for pair in now.pairs:
-        count = 0 if pair.source is None else pair.source.partitions
-        size = sum(sizes.get(TopicPartition(pair.name, number), 0) for number in range(count)) if sizes else None
-        problem, action = pair.problem, "promoted" if pair.is_promoted else "continue"
-        if pair.target is None and not problem:
-            try:
-                wanted = NewTopic(pair.name, count, topic_configs=pair.changes)
-                [new] = admin.create_topics([wanted], validate_only=True)
-                action, found.needed_bytes = "create", found.needed_bytes + (size or 0) * new.replication_factor
-            except KafkaError as error:
-                problem = f"Klamm would refuse it: {error}"
-        found.problems += [f"{pair.name}: {problem}"] if problem else []
-        settings = {name: value for name, value in pair.changes.items() if name != COPY_OF}
-        left_out = [] if pair.source is None else left_out_settings(pair.source)
-        found.topics.append(PlannedTopic(pair.name, "stop" if problem else action, count, size, settings, left_out))
-    found.free_bytes = sum(each.usable_bytes or 0 for folders in admin.describe_log_dirs().values() for each in folders)
-    if found.needed_bytes > found.free_bytes:
-        found.problems.append(f"the copies need {size_text(found.needed_bytes)}; give the brokers larger disks")
+        _plan_topic(migration.target, pair, sizes, planned)
+
+    for log_dirs in migration.target.admin.describe_log_dirs().values():
+        planned.free_bytes += sum(log_dir.usable_bytes or 0 for log_dir in log_dirs)
+    if planned.needed_bytes > planned.free_bytes:
+        planned.problems.append(f"the copies need {size_text(planned.needed_bytes)}; give the brokers larger disks")
+
     schemas = schemas_to_copy(migration)
-    found.schema_versions = len(schemas.added)
-    found.warnings += [*schemas.notes, *schema_warning(migration)]
-    found.problems += schemas.conflicts
+    planned.schema_versions = len(schemas.added)
+    planned.warnings += [*schemas.notes, *schema_warning(migration)]
+    planned.problems += schemas.conflicts
+
     try:
-        _plan_rights(migration, found)
+        _plan_rights(migration, planned)
     except (KafkaConfigurationError, ClusterAuthorizationFailedError) as error:
-        found.problems.append(str(error))
-    return found
+        planned.problems.append(str(error))
+    return planned
 
 
-def _plan_rights(migration: Migration, found: Plan) -> None:
-    source, (theirs, ours) = migration.source, acls_of(migration)
-    found.acls = sorted(map(str, theirs - ours))
+def _plan_topic(target: Target, pair: Pair, sizes: Mapping[TopicPartition, int], planned: Plan) -> None:
+    """Adds a topic to the plan. `sizes` is empty if the source does not tell them."""
+    partitions = 0 if pair.source is None else pair.source.partitions
+    size_bytes = sum(sizes.get(TopicPartition(pair.name, number), 0) for number in range(partitions))
+    problem = pair.problem
+    action = "promoted" if pair.is_promoted else "continue"
+    if pair.target is None and not problem:
+        try:
+            wanted = NewTopic(pair.name, partitions, topic_configs=pair.changes)
+            [validated] = target.admin.create_topics([wanted], validate_only=True)
+        except KafkaError as error:
+            problem = f"Klamm would refuse it: {error}"
+        else:
+            action = "create"
+            planned.needed_bytes += size_bytes * validated.replication_factor
+    if problem:
+        action = "stop"
+        planned.problems.append(f"{pair.name}: {problem}")
+
+    topic = PlannedTopic(
+        name=pair.name,
+        action=action,
+        partitions=partitions,
+        size_bytes=size_bytes if sizes else None,
+        settings={name: value for name, value in pair.changes.items() if name != COPY_OF},
+        left_out_settings=[] if pair.source is None else left_out_settings(pair.source),
+    )
+    planned.topics.append(topic)
+
+
+def _plan_rights(migration: Migration, planned: Plan) -> None:
+    """Adds the ACLs, quotas and users that Klamm lacks to the plan."""
+    source = migration.source
+    theirs, ours = acls_of(migration)
+    planned.acls = sorted(map(str, theirs - ours))
     if theirs:
-        found.warnings.append("The source has ACLs, so it hides the topics that this user may not describe.")
-    found.quotas = [f"{dict(each.entity)}: {dict(each.limits)}" for each in missing_quotas(migration)]
+        planned.warnings.append("The source has ACLs, so it hides the topics that this user may not describe.")
+    planned.quotas = [f"{dict(quota.entity)}: {dict(quota.limits)}" for quota in missing_quotas(migration)]
     if migration.with_rights and (users := source.patiently(source.users)):
-        known = {each.user for each in migration.target.admin.describe_user_scram_credentials()}
-        found.users_without_password = sorted(users - known)
+        known = {credential.user for credential in migration.target.admin.describe_user_scram_credentials()}
+        planned.users_without_password = sorted(users - known)
 
 
 def schema_warning(migration: Migration) -> list[str]:
     """Returns a sentence if the source has a registry that is not copied."""
     source = migration.source
-    if migration.registries is None and source.patiently(lambda: source.topics(SCHEMAS_TOPIC.__eq__)):
+    if migration.registries is None and source.patiently(lambda: source.topics(lambda name: name == SCHEMAS_TOPIC)):
         return [f"The topic {SCHEMAS_TOPIC} is not copied. To copy the schemas, use --from-registry."]
     return []
 
 
 @dataclass(slots=True)
 class TopicStatus:
-    """`state` is "not copied", "copying", "caught up", "no copier", "failing", "stopped" or "promoted".
+    """The state of one topic's copy.
 
+    `state` is "not copied", "copying", "caught up", "no copier", "failing", "stopped" or "promoted".
     `lag_s` is the time since the copy last had all records. `problem` is set if somebody must act.
     """
 
@@ -123,53 +152,78 @@ class TopicStatus:
 
 def status(migration: Migration) -> list[TopicStatus]:
     """Compares the copies with the source as it is now."""
-    target, now = migration.target, snapshot(migration)
-    found = _statuses(target, now.pairs, now.bounds)
-    waiting: dict[str, set[str]] = {}
+    target = migration.target
+    now = snapshot(migration)
+    statuses = _statuses(target, now.pairs, now.bounds)
+
+    waiting_groups: dict[str, set[str]] = {}  # by topic
     for group in now.groups:
-        for name in behind(group, target.offsets_of(group.name, is_share_group=group.is_share_group)):
-            waiting.setdefault(name.topic, set()).add(group.name)
-    for each in found:
-        each.waiting_groups = sorted(waiting.get(each.name, ()))
-    return found
+        ours = target.offsets_of(group.name, is_share_group=group.is_share_group)
+        for partition in behind(group, ours):
+            waiting_groups.setdefault(partition.topic, set()).add(group.name)
+    for topic in statuses:
+        topic.waiting_groups = sorted(waiting_groups.get(topic.name, ()))
+    return statuses
 
 
 def status_without_source(target: Target, chosen: Selection) -> list[TopicStatus]:
     """Reports what the copier has last noted."""
-    return _statuses(target, [Pair(name, None, each) for name, each in chosen.copies_in(target).items()], {})
+    pairs = [Pair(name, source=None, target=topic) for name, topic in chosen.copies_in(target).items()]
+    return _statuses(target, pairs, source_bounds={})
 
 
-def _statuses(target: Target, pairs: Sequence[Pair], bounds: Mapping[TopicPartition, Bounds]) -> list[TopicStatus]:
-    """Takes the source's ends from `bounds`, or else from the notes."""
+def _statuses(
+    target: Target, pairs: Sequence[Pair], source_bounds: Mapping[TopicPartition, Bounds]
+) -> list[TopicStatus]:
+    """Returns the status of each topic. The source's ends come from `source_bounds`, or else from the notes."""
     notes = target.notes()
-    ends = target.offsets([name for each in pairs if each.target for name in each.target.partitions], LATEST)
-    source_ends = {name: each.source_end for name, each in notes.items()}
-    source_ends |= {name: each.end for name, each in bounds.items()}
-    return [_status_of(each, notes, source_ends, ends) for each in pairs]
+    partitions = [partition for pair in pairs if pair.target for partition in pair.target.partitions]
+    ends = target.offsets(partitions, LATEST)
+    source_ends = {partition: note.source_end for partition, note in notes.items()}
+    source_ends |= {partition: bounds.end for partition, bounds in source_bounds.items()}
+    return [_status_of(pair, notes, source_ends, ends) for pair in pairs]
 
 
-def _status_of(pair: Pair, notes: Mapping[TopicPartition, Note], source_ends: _Ends, ends: _Ends) -> TopicStatus:
-    topic, problem = pair.target, pair.problem
+def _status_of(pair: Pair, all_notes: Mapping[TopicPartition, Note], source_ends: _Ends, ends: _Ends) -> TopicStatus:
+    topic = pair.target
     if topic is None:
-        return TopicStatus(pair.name, "stopped" if problem else "not copied", problem=problem or _NO_COPIER)
-    own = [notes.get(name, Note()) for name in topic.partitions]
+        if pair.problem:
+            return TopicStatus(pair.name, "stopped", problem=pair.problem)
+        return TopicStatus(pair.name, "not copied", problem=_NO_COPIER)
+
+    notes = [all_notes.get(partition, Note()) for partition in topic.partitions]
     reached = topic.promoted_at if topic.is_promoted else ends
-    lag = sum(max(0, source_ends.get(name, 0) - reached.get(name, 0)) for name in topic.partitions)
-    found = TopicStatus(topic.info.name, "promoted", lag, lost=sum(each.lost for each in own))
+    lag = sum(max(0, source_ends.get(partition, 0) - reached.get(partition, 0)) for partition in topic.partitions)
+    lost = sum(note.lost for note in notes)
     if topic.is_promoted:
-        if lag:
-            found.problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?"
-        return found
-    found.copier_problems = own[0].copier_problems if own[0].has_copier else ""
-    caught_up_ms = min(each.caught_up_ms for each in own)
-    found.lag_s = max(0, now_ms() - caught_up_ms) / 1000 if caught_up_ms else None
-    if stopped := problem or next((each.stopped for each in own if each.stopped), ""):
-        found.state, found.problem = "stopped", stopped
-    elif error := next((each.error for each in own if each.error), ""):
-        found.state, found.problem = "failing", error
-    elif not all(each.has_copier for each in own):
-        found.state, found.problem = "no copier", _NO_COPIER
-    else:
-        is_caught_up = all(each.copier_ms - each.caught_up_ms < _CAUGHT_UP_MS for each in own)
-        found.state = "caught up" if is_caught_up else "copying"
-    return found
+        problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?" if lag else ""
+        return TopicStatus(pair.name, "promoted", lag, lost=lost, problem=problem)
+
+    state, problem = _state_and_problem(pair, notes)
+    caught_up_ms = min(note.caught_up_ms for note in notes)
+    return TopicStatus(
+        name=pair.name,
+        state=state,
+        lag=lag,
+        lag_s=max(0, now_ms() - caught_up_ms) / 1000 if caught_up_ms else None,
+        lost=lost,
+        problem=problem,
+        copier_problems=notes[0].copier_problems if notes[0].has_copier else "",
+    )
+
+
+def _state_and_problem(pair: Pair, notes: Sequence[Note]) -> tuple[str, str]:
+    """Judges a copy that is not promoted by the notes of its partitions. The worst state wins."""
+    if pair.problem:
+        return "stopped", pair.problem
+    for note in notes:
+        if note.stopped:
+            return "stopped", note.stopped
+    for note in notes:
+        if note.error:
+            return "failing", note.error
+    if not all(note.has_copier for note in notes):
+        return "no copier", _NO_COPIER
+    if all(note.copier_ms - note.caught_up_ms < _CAUGHT_UP_MS for note in notes):
+        return "caught up", ""
+    return "copying", ""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from ..client.structs import EARLIEST
 from ..proto.errors import KafkaError, OffsetNotAvailableError, OffsetOutOfRangeError, UnsupportedForMessageFormatError
@@ -23,14 +23,20 @@ from .target import Note, now_ms
 REFRESH_S: Final = 10.0
 """How often the copier looks at topics, settings and groups, and tries again what was refused."""
 _MAGIC_AT: Final = 16
+"""Where every format of records has its version. The older formats have no batch header that could be parsed."""
 
 
 class _DivergedError(Exception):
     """The copy has records that the source no longer has, so that continuing would mix two histories."""
 
 
+class _Batch(NamedTuple):
+    position: int  # in the fetched bytes
+    header: RecordBatchHeader
+
+
 class PartitionCopy:
-    """One thread at a time may call it. Others may read its attributes."""
+    """The copy of one partition. One thread at a time may call it, and others may read its attributes."""
 
     def __init__(self, migration: Migration, pair: Pair, name: TopicPartition, note: Note) -> None:
         assert pair.source is not None and pair.target is not None
@@ -38,7 +44,8 @@ class PartitionCopy:
         self.note: Final = note
         self.target_id: Final = pair.target.info.topic_id
         self.settings = pair.source.settings
-        self.start = self.end = 0  # of the copy, as far as it is known to be committed
+        self.start = 0  # of the copy
+        self.end = 0  # of the copy, as far as it is known to be committed
         self.copied = 0  # offsets
         self.retry_at = 0.0
         self.failing_since: float | None = None  # minus infinity if a retry will not help
@@ -52,20 +59,16 @@ class PartitionCopy:
         self._has_gaps = True  # since then; an earlier copier may have seen some
 
     def has_failed_for(self, seconds: float) -> bool:
-        """True if all attempts have failed for this long, or if a retry will not help."""
+        """Returns True if all attempts have failed for this long, or if a retry will not help."""
         return self.failing_since is not None and time.monotonic() - self.failing_since > seconds
 
     def position(self) -> Position | None:
         """Returns where to fetch, or None after a failure."""
         with self._noting_errors():
             if not self._has_resumed:
-                target = self._migration.target
-                self.end = target.admin.append_copy(self.name, self.target_id, NONE_ID)
-                self.start = target.offsets([self.name], EARLIEST)[self.name]
-                self._epoch, self._is_checked, self._has_resumed = NONE_ID, self.start >= self.end, True
-                if self.start >= self.end:
-                    self._complete_ms = now_ms()
-            self._is_checked |= self._source_start >= self.end
+                self._resume()
+            if self._source_start >= self.end:  # the source no longer has the last copied batch
+                self._is_checked = True
             offset = max(self._source_start, self.end) if self._is_checked else self.end - 1
             return Position(self._source_id, offset, self._epoch)
         return None
@@ -79,87 +82,132 @@ class PartitionCopy:
                 raise fetched
             else:
                 self._take(fetched, asked_ms)
-            self.failing_since, self.note.error = None, ""
+            self.failing_since = None
+            self.note.error = ""
+
+    def _resume(self) -> None:
+        """Asks Klamm where the copy starts and ends."""
+        target = self._migration.target
+        self.end = target.admin.append_copy(self.name, self.target_id, NONE_ID)
+        self.start = target.offsets([self.name], EARLIEST)[self.name]
+        is_empty = self.start >= self.end
+        self._epoch = NONE_ID
+        self._is_checked = is_empty
+        self._has_resumed = True
+        if is_empty:
+            self._complete_ms = now_ms()
 
     @contextmanager
     def _noting_errors(self) -> Iterator[None]:
+        """Catches the errors of a block, puts them into the note, and decides when to try again."""
         try:
             yield
         except _DivergedError as error:
             self.note.stopped = f"{self.name}: {error}. {start_over(self.name.topic)}"
         except KafkaError as error:
             now = time.monotonic()
-            self.retry_at = now + (RETRY_S if error.retriable else REFRESH_S)
-            self.failing_since = (self.failing_since or now) if error.retriable else float("-inf")
+            if error.retriable:
+                self.retry_at = now + RETRY_S
+                self.failing_since = self.failing_since or now
+            else:
+                self.retry_at = now + REFRESH_S
+                self.failing_since = float("-inf")
             self.note.error = f"{self.name}: {error}"
 
     def _take(self, fetched: Fetched, asked_ms: int) -> None:
-        data, (source_start, source_stable, source_end) = fetched.records, fetched.bounds
+        data = fetched.records
+        source = fetched.bounds
         if fetched.diverged_at != NONE_ID:
             raise _DivergedError(f"the source has lost its records from offset {fetched.diverged_at} on")
-        if source_end < self.end:  # a new leader may not know yet how much is committed
-            raise OffsetNotAvailableError(f"the source ends at offset {source_end}, and the copy at {self.end}")
+        if source.end < self.end:  # a new leader may not know yet how much is committed
+            raise OffsetNotAvailableError(f"the source ends at offset {source.end}, and the copy at {self.end}")
         if len(data) > _MAGIC_AT and data[_MAGIC_AT] != MAGIC_V2:
             raise UnsupportedForMessageFormatError(
                 f"the records at offset {self.end} have the format of Kafka 0.10 or older. Copy this topic with "
                 "MirrorMaker, or wait until retention has deleted them"
             )
-        self.note.source_end, found = source_end, list(batches(data))
-        if found and not self._is_checked:
-            if found[0][1].base_offset < self.end:  # otherwise compaction has removed it
-                self._check_last(found.pop(0)[1])
-            self._is_checked = True
-        if (found or self.end < self._source_start == source_end) and not self._append(data, found):
-            return
-        if self.start < source_start <= self.end:
-            self.start = self._migration.target.admin.delete_records({self.name: source_start})[self.name]
-        if self._is_checked and self.end >= source_end:
-            self._check_deletions(source_stable)
-            self.note.caught_up_ms = self._complete_ms = asked_ms
+        self.note.source_end = source.end
 
-    def _append(self, data: bytes, found: list[tuple[int, RecordBatchHeader]]) -> bool:
-        """Returns False if the copy ends elsewhere, for example because a second copier is running."""
-        before = self.end
-        start = end = max(before, self._source_start)
+        new_batches = [_Batch(position, header) for position, header in batches(data)]
+        if new_batches and not self._is_checked:
+            if new_batches[0].header.base_offset < self.end:  # otherwise compaction has removed it
+                self._check_last(new_batches.pop(0).header)
+            self._is_checked = True
+
+        must_jump_to_end = self.end < source.end and self._source_start == source.end
+        if new_batches or must_jump_to_end:
+            is_appended = self._append(data, new_batches)
+            if not is_appended:
+                return
+
+        if self.start < source.start <= self.end:
+            self.start = self._migration.target.admin.delete_records({self.name: source.start})[self.name]
+        if self._is_checked and self.end >= source.end:
+            self._check_deletions(source.stable)
+            self.note.caught_up_ms = asked_ms
+            self._complete_ms = asked_ms
+
+    def _append(self, data: bytes, new_batches: list[_Batch]) -> bool:
+        """Appends these batches of `data`, after a jump to the source's start if that is beyond the copy's end.
+
+        Returns False if the copy then ends elsewhere, for example because a second copier is running.
+        """
+        old_end = self.end
+        start = end = max(old_end, self._source_start)
         records = b""
-        if found:
-            (begin, first), (at, last) = found[0], found[-1]
-            # If the source starts inside a batch, that is copied whole, and the start is moved afterwards.
-            start, end, records = min(start, first.base_offset), last.next_offset, data[begin : at + last.size_bytes]
-            self._has_gaps |= sum(header.record_count for _, header in found) < end - start
-            self._epoch = last.partition_leader_epoch
+        if new_batches:
+            first = new_batches[0]
+            last = new_batches[-1]
+            # If the source starts inside a batch, all of that batch is copied, and the start is moved afterwards.
+            start = min(start, first.header.base_offset)
+            end = last.header.next_offset
+            records = data[first.position : last.position + last.header.size_bytes]
+            if sum(batch.header.record_count for batch in new_batches) < end - start:
+                self._has_gaps = True
+            self._epoch = last.header.partition_leader_epoch
+
         self._has_resumed = False  # until the outcome is known
         admin = self._migration.target.admin
-        self.end = admin.append_copy(self.name, self.target_id, before, records, start_offset=start)
+        self.end = admin.append_copy(self.name, self.target_id, old_end, records, start_offset=start)
         self._has_resumed = self.end == end
-        if self._has_resumed and self._source_start > before:
-            self.start = start if start > before else self.start
-            self.note.lost += self._source_start - before if before else 0
+
+        if self._has_resumed and self._source_start > old_end:
+            if start > old_end:
+                self.start = start
+            if old_end:  # what was deleted before the copy began does not count as lost
+                self.note.lost += self._source_start - old_end
         self.copied += max(0, self.end - start)
         return self._has_resumed
 
     def _check_last(self, theirs: RecordBatchHeader) -> None:
-        ours = self._migration.target.read(self.name, self.end - 1, committed=False).records
-        is_same = all(is_same_batch(theirs, each) for _, each in list(batches(ours))[:1])
+        """Checks that this batch of the source is the last one of the copy."""
+        records = self._migration.target.read(self.name, self.end - 1, committed=False).records
+        ours = [header for _, header in batches(records)]
+        is_same = not ours or is_same_batch(theirs, ours[0])
         if theirs.next_offset != self.end or not is_same:
             raise _DivergedError(f"the source has lost records, and now has others at offset {self.end - 1}")
         self._epoch = theirs.partition_leader_epoch
 
     def _find_range(self) -> None:
-        start, _, end = self._migration.source.bounds([self.name])[self.name]
-        if end < self.end:
-            raise _DivergedError(f"the source has lost its records from offset {end} on")
-        self._source_start, self._epoch, self._is_checked = start, NONE_ID, self.start >= self.end
+        """Asks which offsets the source has, after a fetch was out of range."""
+        source = self._migration.source.bounds([self.name])[self.name]
+        if source.end < self.end:
+            raise _DivergedError(f"the source has lost its records from offset {source.end} on")
+        self._source_start = source.start
+        self._epoch = NONE_ID
+        self._is_checked = self.start >= self.end
 
     def _check_deletions(self, source_stable: int) -> None:
-        """The source removes tombstones and markers after delete.retention.ms. A copy that has missed one would keep a
-        deleted key, or an open transaction, for ever. If that is possible, all keys are compared.
+        """Compares all keys if the copy may have missed a tombstone or a marker.
+
+        The source removes those after delete.retention.ms. A copy that has missed one would keep a deleted key, or an
+        open transaction, for ever.
         """
         is_late = now_ms() - self._complete_ms > int(self.settings["delete.retention.ms"])
         if self._has_gaps and is_late and "compact" in self.settings["cleanup.policy"]:
             missed = "the source has compacted away a tombstone or a marker before it was copied"
             if self._migration.target.bounds([self.name])[self.name].stable < source_stable:
                 raise _DivergedError(f"{missed}, so a transaction stays open")
-            if found := difference(self._migration, self.name, is_compacted=True, end=self.end):
-                raise _DivergedError(f"{missed}, so {found}")
+            if consequence := difference(self._migration, self.name, is_compacted=True, end=self.end):
+                raise _DivergedError(f"{missed}, so {consequence}")
         self._has_gaps = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
@@ -18,7 +18,7 @@ from .verification import Snapshot, snapshot, verify
 
 @dataclass(slots=True)
 class Promotion:
-    """`warnings` are sentences for the user."""
+    """The outcome of a promotion. `warnings` are sentences for the user."""
 
     promoted: list[str] = field(default_factory=list)
     promoted_before: list[str] = field(default_factory=list)
@@ -32,29 +32,27 @@ def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None
     :param keep_changes: accept `Verification.changes`
     :raises IllegalStateError: a topic is still in use at the source, or its copy differs
     """
-    began, first = time.monotonic(), snapshot(migration)
-    waiting = [each.name for each in first.pairs if not each.is_promoted]
-    warnings: list[str] = []
+    quiet_at = time.monotonic() + quiet_s
+    first = snapshot(migration)
+    waiting = [pair.name for pair in first.pairs if not pair.is_promoted]
     if waiting:
         rest = replace(migration, topics=Selection(waiting))
         _refuse(_reasons_to_wait(first, first))
-        copier = Copier(rest, on_event, lambda _: None)
+
+        copier = Copier(rest, on_event, on_progress=lambda _: None)
         copier.run(once=True)
         _refuse([f"{what}: {text}" for what, text in copier.problems.items() if what.startswith("topic")])
-        found = verify(rest, reads_all=False)
-        time.sleep(max(0.0, began + quiet_s - time.monotonic()))
-        _refuse(_reasons_to_wait(first, snapshot(rest, final=True)) or found.differences)
-        if found.changes and not keep_changes:  # a group that was reset at the source would skip records
-            _refuse([*found.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
-        warnings += (
-            f"The share group {each.name} has only its start offsets, so finished jobs after those will run again."
-            for each in first.groups
-            if each.is_share_group
-            and any(at.offset < first.bounds[name].end for name, at in each.offsets.items() if name in first.bounds)
-        )
-    done = promote_as_they_are(migration.target, Selection([each.name for each in first.pairs]))
-    done.warnings += warnings
-    return done
+
+        verification = verify(rest, reads_all=False)
+        time.sleep(max(0.0, quiet_at - time.monotonic()))
+        _refuse(_reasons_to_wait(first, snapshot(rest, final=True)))
+        _refuse(verification.differences)
+        if verification.changes and not keep_changes:  # a group that was reset at the source would skip records
+            _refuse([*verification.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
+
+    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]))
+    promotion.warnings += _share_group_warnings(first)
+    return promotion
 
 
 def promote_as_they_are(target: Target, chosen: Selection) -> Promotion:
@@ -62,35 +60,68 @@ def promote_as_they_are(target: Target, chosen: Selection) -> Promotion:
 
     :raises KafkaConfigurationError: a pattern matches no copy
     """
-    admin, topics = target.admin, chosen.copies_in(target)
-    copies = {name: each for name, each in topics.items() if each.copy_of}
+    topics = chosen.copies_in(target)
+    copies = {name: topic for name, topic in topics.items() if topic.copy_of}
     changes = {name: _final_settings(name, topics) for name in copies}
-    done = Promotion(sorted(copies), sorted(topics.keys() - copies.keys()))
-    done.warnings += (note.stopped for name, note in target.notes().items() if note.stopped and name.topic in copies)
-    done.warnings += filter(None, (_expiring(target, each) for each in copies.values()))
-    target.commit(PROMOTIONS, target.offsets([name for each in copies.values() for name in each.partitions], LATEST))
+
+    promotion = Promotion(promoted=sorted(copies), promoted_before=sorted(topics.keys() - copies.keys()))
+    for partition, note in target.notes().items():
+        if note.stopped and partition.topic in copies:
+            promotion.warnings.append(note.stopped)
+    for topic in copies.values():
+        if warning := _expiring(target, topic):
+            promotion.warnings.append(warning)
+
+    partitions = [partition for topic in copies.values() for partition in topic.partitions]
+    target.commit(PROMOTIONS, target.offsets(partitions, LATEST))
     # An inbox comes after its ladder, and that after its topic, because records move on as soon as they are bound.
     for name in sorted(copies, key=lambda name: (copies[name].is_for_delays, name.endswith(INBOX_SUFFIX))):
-        admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes[name])])
-    # Only now, because a running copier could have brought another one.
-    for each in admin.list_open_transactions():
-        if each.topic_partition.topic in topics and each.is_hidden:
+        target.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes[name])])
+
+    # This comes last, because until now a running copier could have brought another transaction.
+    promotion.warnings += _abort_copied_transactions(target, topics)
+    return promotion
+
+
+def _abort_copied_transactions(target: Target, topics: Collection[str]) -> list[str]:
+    """Aborts the source's transactions that are still open in these topics, and returns a warning for each."""
+    warnings = []
+    for transaction in target.admin.list_open_transactions():
+        partition = transaction.topic_partition
+        if partition.topic not in topics:
+            continue
+        if transaction.is_hidden:
             raise IllegalStateError(
-                f"a transaction of the source may still be open in {each.topic_partition}. Run this again as a user "
+                f"a transaction of the source may still be open in {partition}. Run this again as a user "
                 "with the operation Describe on all transactional ids"
             )
-        if each.topic_partition.topic in topics and each.is_hanging:
-            admin.abort_transaction(each.abort_spec)
-            done.warnings.append(
-                f"Aborted the transaction of producer {each.producer.producer_id} in {each.topic_partition}, from "
-                f"offset {each.start_offset} on. The source may have committed it."
+        if transaction.is_hanging:
+            target.admin.abort_transaction(transaction.abort_spec)
+            warnings.append(
+                f"Aborted the transaction of producer {transaction.producer.producer_id} in {partition}, from "
+                f"offset {transaction.start_offset} on. The source may have committed it."
             )
-    return done
+    return warnings
+
+
+def _share_group_warnings(source: Snapshot) -> Iterator[str]:
+    """Yields a warning for each share group that has not finished all its jobs at the source."""
+    for group in source.groups:
+        has_records_left = any(
+            start.offset < source.bounds[partition].end
+            for partition, start in group.offsets.items()
+            if partition in source.bounds
+        )
+        if group.is_share_group and has_records_left:
+            yield (
+                f"The share group {group.name} has only its start offsets, so finished jobs after those will run again."
+            )
 
 
 def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
-    waiting = {each.name for each in now.pairs if not each.is_promoted}
-    reasons = [f"{each.name}: {each.problem}" for each in now.pairs if each.problem]
+    """Returns the problems of topics, and all signs that the source was in use between two snapshots."""
+    waiting = {pair.name for pair in now.pairs if not pair.is_promoted}
+    reasons = [f"{pair.name}: {pair.problem}" for pair in now.pairs if pair.problem]
     for name, bounds in now.bounds.items():
         if name.topic not in waiting:
             continue
@@ -100,21 +131,25 @@ def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
             reasons.append(f"{name} still gets records at the source; stop its producers")
         elif bounds.stable < bounds.end:
             reasons.append(f"{name} has an open transaction at the source; wait until it has ended or timed out")
-    earlier = {each.name: each.offsets for each in first.groups}
-    running = [each.name for each in now.groups if each.has_members or each.offsets != earlier.get(each.name)]
+
+    earlier_offsets = {group.name: group.offsets for group in first.groups}
     way_out = "stop it, or delete its offsets there"
-    return [*reasons, *(f"the group {name} is still running at the source; {way_out}" for name in running)]
+    running = [group for group in now.groups if group.has_members or group.offsets != earlier_offsets.get(group.name)]
+    reasons.extend(f"the group {group.name} is still running at the source; {way_out}" for group in running)
+    return reasons
 
 
 def _refuse(reasons: list[str]) -> None:
+    """Raises an `IllegalStateError` if there are any reasons."""
     if reasons:
         raise IllegalStateError("\n  ".join(("nothing was promoted:", *reasons)))
 
 
 def _final_settings(name: str, topics: Mapping[str, TargetTopic]) -> dict[str, str | None]:
-    main = topics.get(name.rpartition(".")[0])
+    """Returns the changes of settings that promote a copy."""
     if not topics[name].is_for_delays:
         return {COPY_OF: None}
+    main = topics.get(name.rpartition(".")[0])
     if main is None:
         raise IllegalStateError(f"nothing was promoted: {name} has delayed records, so promote it with their topic")
     return {COPY_OF: None, BINDING: str(main.info.topic_id), **REQUIRED_SETTINGS}
@@ -125,7 +160,10 @@ def _expiring(target: Target, topic: TargetTopic) -> str:
     retention_ms = int(topic.settings["retention.ms"])
     if "delete" not in topic.settings["cleanup.policy"] or not 0 <= retention_ms < now_ms():
         return ""
-    kept = target.offsets(topic.partitions, LATEST) | target.offsets(topic.partitions, now_ms() - retention_ms)
-    count = sum(kept[name] - start for name, start in target.offsets(topic.partitions, EARLIEST).items())
-    text = f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."
-    return text if count > 0 else ""
+    first_kept = target.offsets(topic.partitions, LATEST)  # for partitions in which all records are too old
+    first_kept |= target.offsets(topic.partitions, now_ms() - retention_ms)
+    starts = target.offsets(topic.partitions, EARLIEST)
+    count = sum(first_kept[partition] - start for partition, start in starts.items())
+    if count <= 0:
+        return ""
+    return f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
+from typing import NamedTuple
 
 from ..client.admin.security import ClientQuota
 from ..proto.access_control import AccessControlEntry, AccessControlFilter
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, SecurityDisabledError
 from .survey import Migration
+
+
+class QuotaDifference(NamedTuple):
+    """A quota of the source, and the limits that Klamm has for the same clients, if any."""
+
+    quota: ClientQuota
+    our_limits: Mapping[str, float | None] | None
 
 
 def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessControlEntry]]:
@@ -26,8 +34,10 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
             "to read the ACLs, the user needs the operation Describe on the source cluster. Grant that, or use "
             "--without-rights"
         ) from None
+    if not theirs:
+        return set(), set()
     try:
-        return theirs, set(migration.target.admin.describe_acls()) if theirs else set()
+        return theirs, set(migration.target.admin.describe_acls())
     except SecurityDisabledError:
         raise KafkaConfigurationError(
             "the source has ACLs, but Klamm checks none, so everybody could read the copies. Set "
@@ -45,14 +55,19 @@ def copy_acls(migration: Migration, before: Set[AccessControlEntry]) -> set[Acce
     return theirs
 
 
-def differing_quotas(migration: Migration) -> list[tuple[ClientQuota, Mapping[str, float | None] | None]]:
-    """Returns the quotas of the source that Klamm does not have, each with Klamm's limits for these clients, if any."""
-    theirs = migration.source.patiently(migration.source.quotas) if migration.with_rights else []
-    quotas = migration.target.admin.describe_client_quotas() if theirs else []
-    ours = {frozenset(each.entity.items()): each.limits for each in quotas}
-    return [(each, ours.get(frozenset(each.entity.items()))) for each in theirs if each not in quotas]
+def differing_quotas(migration: Migration) -> list[QuotaDifference]:
+    """Returns the quotas of the source that Klamm lacks, or has with other limits."""
+    if not migration.with_rights:
+        return []
+    theirs = migration.source.patiently(migration.source.quotas)
+    if not theirs:
+        return []
+    ours = migration.target.admin.describe_client_quotas()
+    our_limits = {frozenset(quota.entity.items()): quota.limits for quota in ours}
+    differing = [quota for quota in theirs if quota not in ours]
+    return [QuotaDifference(quota, our_limits.get(frozenset(quota.entity.items()))) for quota in differing]
 
 
 def missing_quotas(migration: Migration) -> list[ClientQuota]:
     """Returns the quotas of those users, client ids and addresses that have none on Klamm."""
-    return [each for each, limits in differing_quotas(migration) if limits is None]
+    return [difference.quota for difference in differing_quotas(migration) if difference.our_limits is None]

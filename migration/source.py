@@ -63,7 +63,10 @@ _OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 
 class SourceTopic(NamedTuple):
-    """`settings` has the effective values, and `set_names` those that somebody has set, for the topic or a broker."""
+    """A topic of the source.
+
+    `settings` has the effective values, and `set_names` those that somebody has set, for the topic or a broker.
+    """
 
     topic_id: UUID
     partitions: int
@@ -97,12 +100,19 @@ class Position(NamedTuple):
     epoch: int = NONE_ID
 
 
+class AbortedTransaction(NamedTuple):
+    """A transaction whose records a reader of committed records must skip."""
+
+    first_offset: int
+    producer_id: int
+
+
 class Fetched(NamedTuple):
-    """The last batch in `records` may be cut off. `aborted` has first offsets and producer ids."""
+    """The result of a fetch for one partition. The last batch in `records` may be cut off."""
 
     records: bytes
     bounds: Bounds
-    aborted: Sequence[tuple[int, int]] = ()
+    aborted: Sequence[AbortedTransaction] = ()
     diverged_at: int = NONE_ID
 
 
@@ -113,7 +123,7 @@ class _Leader(NamedTuple):
 
 
 class Source:
-    """Any thread may call it. All methods raise `KafkaError`."""
+    """The cluster that is copied. Any thread may call it, and all methods raise `KafkaError`."""
 
     def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
@@ -131,14 +141,14 @@ class Source:
     def refresh(self) -> Any:
         """Learns the brokers and the leaders, and returns the metadata."""
         metadata = self._ask_any(_build(MetadataRequest, topics=None, include_topic_authorized_operations=True))
-        self._brokers = {each.node_id: BrokerAddress(each.host, each.port) for each in metadata.brokers}
+        self._brokers = {broker.node_id: BrokerAddress(broker.host, broker.port) for broker in metadata.brokers}
         for topic in metadata.topics:
-            for each in topic.partitions:
-                name = TopicPartition(topic.name, each.partition_index)
+            for partition in topic.partitions:
+                name = TopicPartition(topic.name, partition.partition_index)
                 known = self._leaders.get(name)
                 # A leader that was replaced may lack records, which would look like a truncation.
-                if known is None or known.topic_id != topic.topic_id or known.epoch <= each.leader_epoch:
-                    self._leaders[name] = _Leader(topic.topic_id, each.leader_epoch, each.leader_id)
+                if known is None or known.topic_id != topic.topic_id or known.epoch <= partition.leader_epoch:
+                    self._leaders[name] = _Leader(topic.topic_id, partition.leader_epoch, partition.leader_id)
         return metadata
 
     def patiently(self, call: Callable[[], T]) -> T:
@@ -157,23 +167,26 @@ class Source:
 
     def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, SourceTopic]:
         """Returns the topics that this user may describe, without the internal ones."""
-        listed = {each.name: each for each in self.refresh().topics if not each.is_internal and is_wanted(each.name)}
-        found = {}
+        listed = {
+            topic.name: topic for topic in self.refresh().topics if not topic.is_internal and is_wanted(topic.name)
+        }
+        topics = {}
         for result in self._configs(ConfigResourceType.TOPIC, list(listed)):
-            topic, error = listed[result.resource_name], ""
+            topic = listed[result.resource_name]
+            error = ""
             allowed = topic.topic_authorized_operations  # negative if the broker does not say
-            may_read = allowed < 0 or allowed >> Operation.READ & 1
+            may_read = allowed < 0 or bool(allowed & (1 << Operation.READ))
             if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED or not may_read:
                 error = "the user needs the operations Read and DescribeConfigs on it at the source"
             elif result.error_code or topic.topic_id is None:
                 error = f"the source does not describe it: {result.error_message or 'it has no id'}"
-            settings = {each.name: each.value for each in result.configs if each.value is not None}
-            set_names = frozenset(each.name for each in result.configs if each.config_source != _DEFAULT_CONFIG)
-            found[topic.name] = SourceTopic(topic.topic_id, len(topic.partitions), settings, set_names, error)
-        return found
+            settings = {entry.name: entry.value for entry in result.configs if entry.value is not None}
+            set_names = frozenset(entry.name for entry in result.configs if entry.config_source != _DEFAULT_CONFIG)
+            topics[topic.name] = SourceTopic(topic.topic_id, len(topic.partitions), settings, set_names, error)
+        return topics
 
     def leader_of(self, partition: TopicPartition) -> int:
-        """Returns the id of a broker, or -1."""
+        """Returns the id of the broker that leads the partition, or -1."""
         return self._leaders[partition].broker_id
 
     def fetch(
@@ -181,67 +194,92 @@ class Source:
     ) -> dict[TopicPartition, Fetched | KafkaError]:
         """Fetches from one leader. Only the first partition with records is sure to get a large batch."""
         topics = []
-        for name, (topic_id, offset, epoch) in positions.items():
+        for name, position in positions.items():
             partition = _build(
                 FetchPartition,
                 partition=name.partition,
                 current_leader_epoch=self._leaders[name].epoch,
-                fetch_offset=offset,
-                last_fetched_epoch=epoch,
+                fetch_offset=position.offset,
+                last_fetched_epoch=position.epoch,
                 partition_max_bytes=PARTITION_BYTES,
             )
-            topics.append(_build(FetchTopic, topic_id=topic_id, partitions=(partition,)))
-        limits = {"max_wait": timedelta(milliseconds=wait_ms), "min_bytes": 1, "max_bytes": _FETCH_BYTES}
+            topics.append(_build(FetchTopic, topic_id=position.topic_id, partitions=(partition,)))
         request = _build(
-            FetchRequest, **limits, isolation_level=int(committed), topics=tuple(topics), forgotten_topics_data=()
+            FetchRequest,
+            max_wait=timedelta(milliseconds=wait_ms),
+            min_bytes=1,
+            max_bytes=_FETCH_BYTES,
+            isolation_level=int(committed),
+            topics=tuple(topics),
+            forgotten_topics_data=(),
         )
-        names = {position.topic_id: name.topic for name, position in positions.items()}
-        while not (response := self._ask(broker_id, request)).responses and response.throttle_time:
-            if self._closed.wait(response.throttle_time.total_seconds()):  # under a quota, a response has no partitions
+
+        response = self._ask(broker_id, request)
+        while response.throttle_time and not response.responses:  # under a quota, a response has no partitions
+            if self._closed.wait(response.throttle_time.total_seconds()):
                 break
-        found: dict[TopicPartition, Fetched | KafkaError] = dict.fromkeys(positions, NetworkError("no response for it"))
+            response = self._ask(broker_id, request)
+
+        topic_names = {position.topic_id: name.topic for name, position in positions.items()}
+        no_response = NetworkError("no response for it")
+        outcomes: dict[TopicPartition, Fetched | KafkaError] = dict.fromkeys(positions, no_response)
         for topic in response.responses:
-            found |= {
-                TopicPartition(names[topic.topic_id], each.partition_index): _fetched(each) for each in topic.partitions
-            }
-        return found
+            for partition in topic.partitions:
+                name = TopicPartition(topic_names[topic.topic_id], partition.partition_index)
+                outcomes[name] = _fetched(partition)
+        return outcomes
 
     def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
         """Fetches from one partition, without waiting for new records."""
         position = {partition: Position(self._leaders[partition].topic_id, offset)}
-        found = self.fetch(self.leader_of(partition), position, 0, committed=committed)[partition]
-        if isinstance(found, KafkaError):
-            raise found
-        return found
+        fetched = self.fetch(self.leader_of(partition), position, 0, committed=committed)[partition]
+        if isinstance(fetched, KafkaError):
+            raise fetched
+        return fetched
 
     def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
-        """Asks in an order in which no value can be above the next one."""
-        starts, stables, ends = (self._offsets(partitions, *each) for each in ((EARLIEST, 0), (LATEST, 1), (LATEST, 0)))
+        """Returns the bounds of these partitions. It asks in an order in which no value can be above the next one."""
+        starts = self._offsets(partitions, EARLIEST)
+        stables = self._offsets(partitions, LATEST, committed=True)
+        ends = self._offsets(partitions, LATEST)
         return {name: Bounds(starts[name], stables[name], ends[name]) for name in partitions}
 
     def sizes(self) -> dict[TopicPartition, int]:
         """Returns the bytes of each partition's largest replica. It is empty for a user who may not know them."""
-        found: dict[TopicPartition, int] = {}
+        sizes: dict[TopicPartition, int] = {}
         for broker_id in self._brokers:
             for folder in self._ask(broker_id, _build(DescribeLogDirsRequest, topics=None)).results:
-                for name, each in _by_partition(folder.topics).items():
-                    found[name] = max(found.get(name, 0), each.partition_size)
-        return found
+                for name, replica in _by_partition(folder.topics).items():
+                    sizes[name] = max(sizes.get(name, 0), replica.partition_size)
+        return sizes
 
-    def _offsets(self, partitions: Iterable[TopicPartition], timestamp: int, level: int) -> dict[TopicPartition, int]:
-        wanted: defaultdict[int, defaultdict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
+    def _offsets(
+        self, partitions: Iterable[TopicPartition], timestamp: int, *, committed: bool = False
+    ) -> dict[TopicPartition, int]:
+        """Returns the offset of each partition at this time, with one request for each leader."""
+        by_leader: dict[int, dict[str, list[Any]]] = {}
         for name in partitions:
-            _, epoch, broker_id = self._leaders[name]
-            fields = {"partition_index": name.partition, "current_leader_epoch": epoch, "timestamp": timestamp}
-            wanted[broker_id][name.topic].append(_build(ListOffsetsPartition, **fields))
-        found = {}
-        for broker_id, by_topic in wanted.items():
-            topics = tuple(_build(ListOffsetsTopic, name=name, partitions=(*each,)) for name, each in by_topic.items())
-            request = _build(ListOffsetsRequest, replica_id=NONE_ID, isolation_level=level, topics=topics)
-            for name, each in _by_partition(self._ask(broker_id, request).topics).items():
-                check(each, f"{name} at the source")
-                found[name] = each.offset
-        return found
+            leader = self._leaders[name]
+            query = _build(
+                ListOffsetsPartition,
+                partition_index=name.partition,
+                current_leader_epoch=leader.epoch,
+                timestamp=timestamp,
+            )
+            by_topic = by_leader.setdefault(leader.broker_id, {})
+            by_topic.setdefault(name.topic, []).append(query)
+
+        offsets = {}
+        for broker_id, by_topic in by_leader.items():
+            topics = tuple(
+                _build(ListOffsetsTopic, name=topic, partitions=tuple(queries)) for topic, queries in by_topic.items()
+            )
+            request = _build(ListOffsetsRequest, replica_id=NONE_ID, isolation_level=int(committed), topics=topics)
+            response = self._ask(broker_id, request)
+            for name, partition in _by_partition(response.topics).items():
+                check(partition, f"{name} at the source")
+                offsets[name] = partition.offset
+        return offsets
 
     # --- groups ----------------------------------------------------------------------------------------------
 
@@ -251,88 +289,109 @@ class Source:
         The `final` look before a promotion also finds those that are about to get some: it waits for transactions with
         offsets (KIP-447), and includes running groups that have never committed.
         """
-        if any(name.topic == _OFFSETS_TOPIC and each.broker_id < 0 for name, each in list(self._leaders.items())):
+        if any(name.topic == _OFFSETS_TOPIC and leader.broker_id < 0 for name, leader in list(self._leaders.items())):
             raise LeaderNotAvailableError("some groups have no coordinator at the source")
-        found = []
+        groups = []
         for broker_id in self._brokers:  # each lists the groups that it coordinates
-            for group in self._ask(broker_id, ListGroupsRequest()).groups:
-                name, is_share_group = group.group_id, group.protocol_type == "share"
-                about, has_members = f"group {name!r} at the source", group.group_state not in WITHOUT_MEMBERS
-                if is_share_group:
-                    wanted = _build(DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
-                    [result] = self._ask(broker_id, DescribeShareGroupOffsetsRequest(groups=(wanted,))).groups
-                else:
-                    request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=final)
-                    result = self._ask(broker_id, request, about)
-                offsets = _offsets_of(result, topics, about)
-                may_commit = final and has_members and group.protocol_type == CONSUMER_PROTOCOL_TYPE
-                if offsets or (may_commit and not self._topics_read_by(broker_id, name).isdisjoint(topics)):
-                    found.append(SourceGroup(name, is_share_group, has_members, offsets))
-        return found
+            for listing in self._ask(broker_id, ListGroupsRequest()).groups:
+                group = self._read_group(broker_id, listing, topics, final=final)
+                may_commit = final and group.has_members and listing.protocol_type == CONSUMER_PROTOCOL_TYPE
+                if group.offsets or (may_commit and self._topics_read_by(broker_id, group.name).intersection(topics)):
+                    groups.append(group)
+        return groups
+
+    def _read_group(self, broker_id: int, listing: Any, topics: Collection[str], *, final: bool) -> SourceGroup:
+        """Returns a group that this broker has listed, with its offsets in these topics."""
+        name = listing.group_id
+        about = f"group {name!r} at the source"
+        is_share_group = listing.protocol_type == "share"
+        if is_share_group:
+            wanted = _build(DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
+            [response] = self._ask(broker_id, DescribeShareGroupOffsetsRequest(groups=(wanted,))).groups
+        else:
+            request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=final)
+            response = self._ask(broker_id, request, about)
+        has_members = listing.group_state not in WITHOUT_MEMBERS
+        return SourceGroup(name, is_share_group, has_members, _offsets_of(response, topics, about))
 
     def _topics_read_by(self, broker_id: int, group_id: str) -> set[str]:
+        """Returns the topics that the members of a consumer group read."""
         request = _build(DescribeGroupsRequest, groups=(group_id,), include_authorized_operations=False)
         [group] = self._ask(broker_id, request).groups
         check(group, f"group {group_id!r} at the source")
         if not group.members and self._serves(ConsumerGroupDescribeRequest):  # it may use the protocol of KIP-848
             request = _build(ConsumerGroupDescribeRequest, group_ids=(group_id,), include_authorized_operations=False)
             members = self._ask(broker_id, request).groups[0].members
-            return {each.topic_name for member in members for each in member.target_assignment.topic_partitions}
-        found: set[str] = set()
+            return {assigned.topic_name for member in members for assigned in member.target_assignment.topic_partitions}
+        topics: set[str] = set()
         for member in group.members:
             with suppress(ConsumerProtocolError):  # it is empty during a rebalance
-                found.update(ConsumerProtocolSubscription.decode(member.member_metadata).topics)
-        return found
+                topics.update(ConsumerProtocolSubscription.decode(member.member_metadata).topics)
+        return topics
 
     def group_settings(self) -> dict[str, dict[str, str]]:
         """Returns what is set on each group. Kafka can list that from 4.1 on (KIP-1142)."""
         request = _build(ListConfigResourcesRequest, resource_types=(int(ConfigResourceType.GROUP),))
         listed = self._ask_any(request).config_resources if self._serves(request) else ()
-        found = {}
-        for result in self._configs(ConfigResourceType.GROUP, [each.resource_name for each in listed]):
+        by_group = {}
+        for result in self._configs(ConfigResourceType.GROUP, [resource.resource_name for resource in listed]):
             check(result, f"the settings of group {result.resource_name!r} at the source")
-            found[result.resource_name] = {
-                each.name: each.value for each in result.configs if each.config_source == _GROUP_CONFIG
+            by_group[result.resource_name] = {
+                entry.name: entry.value for entry in result.configs if entry.config_source == _GROUP_CONFIG
             }
-        return found
+        return by_group
 
     # --- rights ----------------------------------------------------------------------------------------------
 
     def acls(self) -> set[AccessControlEntry]:
-        """:raises SecurityDisabledError: the source has no authorizer"""
-        nothing = dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
-        anything = dict.fromkeys(("resource_type_filter", "pattern_type_filter", "operation", "permission_type"), _ANY)
-        response = self._ask_any(_build(DescribeAclsRequest, **nothing, **anything))
+        """Returns all ACLs.
+
+        :raises SecurityDisabledError: the source has no authorizer
+        """
+        request = _build(
+            DescribeAclsRequest,
+            resource_type_filter=_ANY,
+            resource_name_filter=None,
+            pattern_type_filter=_ANY,
+            principal_filter=None,
+            host_filter=None,
+            operation=_ANY,
+            permission_type=_ANY,
+        )
+        response = self._ask_any(request)
         return {
             AccessControlEntry(
                 ResourceType(resource.resource_type),
                 PatternType(resource.pattern_type),
                 resource.resource_name,
-                each.principal,
-                each.host,
-                Operation(each.operation),
-                Permission(each.permission_type),
+                acl.principal,
+                acl.host,
+                Operation(acl.operation),
+                Permission(acl.permission_type),
             )
             for resource in response.resources
-            for each in resource.acls
+            for acl in resource.acls
         }
 
     def quotas(self) -> list[ClientQuota]:
-        entries = self._ask_any(DescribeClientQuotasRequest(components=(), strict=False)).entries or ()
-        return [
-            ClientQuota({of.entity_type: of.entity_name for of in each.entity}, {v.key: v.value for v in each.values})
-            for each in entries
-        ]
+        """Returns all quotas."""
+        response = self._ask_any(DescribeClientQuotasRequest(components=(), strict=False))
+        quotas = []
+        for entry in response.entries or ():
+            entity = {part.entity_type: part.entity_name for part in entry.entity}
+            limits = {limit.key: limit.value for limit in entry.values}
+            quotas.append(ClientQuota(entity, limits))
+        return quotas
 
     def users(self) -> set[str]:
         """Returns the users with a password for SCRAM. Kafka does not reveal their secrets."""
         request = DescribeUserScramCredentialsRequest(users=None)
-        return {each.user for each in self._ask_any(request).results} if self._serves(request) else set()
+        return {entry.user for entry in self._ask_any(request).results} if self._serves(request) else set()
 
     # --- requests --------------------------------------------------------------------------------------------
 
     def _serves(self, request: Any) -> bool:
-        versions = {each.api_key: each.max_version for each in self._ask_any(ApiVersionsRequest()).api_keys}
+        versions = {api.api_key: api.max_version for api in self._ask_any(ApiVersionsRequest()).api_keys}
         return bool(versions.get(request.__api_key__, -1) >= request.__version__)
 
     def _configs(self, kind: ConfigResourceType, names: Sequence[str]) -> Iterable[Any]:
@@ -349,10 +408,10 @@ class Source:
         return self._call(self._brokers[broker_id], request, about)
 
     def _ask_any(self, request: Any) -> Any:
-        """Tries the brokers with an open connection first, so that a dead one costs time only once."""
+        """Asks any broker. Those with an open connection come first, so that a dead one costs time only once."""
         addresses = dict.fromkeys((*self._settings.servers, *self._brokers.values()))
         problems = []
-        for address in sorted(addresses, key=lambda each: not self._idle[each]):
+        for address in sorted(addresses, key=lambda address: not self._idle[address]):
             try:
                 return self._call(address, request, f"{type(request).__name__} at the source")
             except NetworkError as error:
@@ -360,6 +419,7 @@ class Source:
         raise NetworkError("; ".join(problems))
 
     def _call(self, address: BrokerAddress, request: Any, about: str) -> Any:
+        """Sends a request on an idle connection or a new one. `about` names its subject in an error."""
         connection = None
         try:
             with suppress(IndexError):
@@ -390,39 +450,45 @@ class Source:
 
 
 def _build(message: Any, **fields: Any) -> Any:
-    """Makes a message of kio from plain values, which its types would each want wrapped."""
+    """Builds a message of kio from plain values. Its annotations would require a wrapper, such as `i32`, for each."""
     return message(**fields)
 
 
 def _by_partition(topics: Iterable[Any]) -> dict[TopicPartition, Any]:
+    """Returns the entries for partitions in a response. Some APIs call a topic's field `name`, others `topic_name`."""
     return {
-        TopicPartition(getattr(topic, "name", None) or topic.topic_name, each.partition_index): each
+        TopicPartition(getattr(topic, "name", None) or topic.topic_name, partition.partition_index): partition
         for topic in topics
-        for each in topic.partitions
+        for partition in topic.partitions
     }
 
 
 def _offsets_of(group: Any, topics: Collection[str], about: str) -> dict[TopicPartition, OffsetAndMetadata]:
-    """Leaves out the leader epochs: a consumer that finds one of another cluster gets no records."""
+    """Returns the offsets in these topics from the response for a consumer group or a share group.
+
+    It leaves out the leader epochs: a consumer that finds one of another cluster gets no records.
+    """
     check(group, about)
-    found = {}
-    for name, each in _by_partition(group.topics).items():
+    offsets = {}
+    for name, partition in _by_partition(group.topics).items():
         if name.topic in topics:
-            check(each, about)
-            offset = each.start_offset if hasattr(each, "start_offset") else each.committed_offset
+            check(partition, about)
+            offset = partition.start_offset if hasattr(partition, "start_offset") else partition.committed_offset
             if offset >= 0:
-                found[name] = OffsetAndMetadata(offset, getattr(each, "metadata", None) or "")
-    return found
+                offsets[name] = OffsetAndMetadata(offset, getattr(partition, "metadata", None) or "")
+    return offsets
 
 
-def _fetched(data: Any) -> Fetched | KafkaError:
+def _fetched(partition: Any) -> Fetched | KafkaError:
+    """Converts the entry for one partition in a response to Fetch."""
     try:
-        check(data, "the source")
+        check(partition, "the source")
     except KafkaError as error:
         return error
+    aborted = partition.aborted_transactions or ()
     return Fetched(
-        data.records or b"",
-        Bounds(data.log_start_offset, data.last_stable_offset, data.high_watermark),
-        [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()],
-        data.diverging_epoch.end_offset,
+        records=partition.records or b"",
+        bounds=Bounds(partition.log_start_offset, partition.last_stable_offset, partition.high_watermark),
+        aborted=[AbortedTransaction(transaction.first_offset, transaction.producer_id) for transaction in aborted],
+        diverged_at=partition.diverging_epoch.end_offset,
     )

@@ -22,6 +22,7 @@ _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
 )
 """These belong to the source's brokers, and not to its records."""
+_COPIED: Final = TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,34 +33,38 @@ class Selection:
     excluded: Sequence[str] = ()
 
     def has(self, name: str, is_for_delays: bool = False) -> bool:
-        """An inbox and a ladder go with their topic."""
+        """Returns True if the topic is chosen. An inbox and a ladder go with their topic."""
         names = (name, name.rpartition(".")[0]) if is_for_delays else (name,)
 
         def matches(patterns: Sequence[str]) -> bool:
-            return any(fnmatchcase(each, pattern) for each in names for pattern in patterns)
+            return any(fnmatchcase(candidate, pattern) for candidate in names for pattern in patterns)
 
         # The topic of the registry is never copied: schemas move from registry to registry.
         return matches(self.patterns or ("*",)) and not matches((SCHEMAS_TOPIC, *self.excluded))
 
     def may_have(self, name: str) -> bool:
-        """For a topic whose settings are not known yet."""
-        return self.has(name) or (name.endswith(SUFFIXES) and self.has(name, True))
+        """Returns True if a topic whose settings are not known yet may be chosen."""
+        return self.has(name) or (name.endswith(SUFFIXES) and self.has(name, is_for_delays=True))
 
     def copies_in(self, target: Target) -> dict[str, TargetTopic]:
         """Returns the chosen copies, also promoted ones.
 
         :raises KafkaConfigurationError: a pattern matches none
         """
-        found = {}
-        for name, each in sorted(target.topics(self.may_have).items()):
-            is_copy = each.is_promoted or (each.copy_of and not each.copy_of.startswith(RESTORE_PREFIX))
-            if is_copy and self.has(name, each.is_for_delays):
-                found[name] = each
-        self.check(list(found), "copy")
-        return found
+        copies = {}
+        for name, topic in sorted(target.topics(self.may_have).items()):
+            is_copy = topic.is_promoted or (topic.copy_of and not topic.copy_of.startswith(RESTORE_PREFIX))
+            if is_copy and self.has(name, topic.is_for_delays):
+                copies[name] = topic
+        self.check(list(copies), "copy")
+        return copies
 
     def check(self, names: Sequence[str], where: str) -> None:
-        """:raises KafkaConfigurationError: a pattern matches none of these names"""
+        """Checks that every pattern matches one of these names.
+
+        :param where: what the names stand for, for the error message
+        :raises KafkaConfigurationError: a pattern matches none
+        """
         for pattern in self.patterns:
             if not any(fnmatchcase(name, pattern) for name in names):
                 raise KafkaConfigurationError(f"{pattern!r} matches no {where}")
@@ -87,7 +92,7 @@ class Pair(NamedTuple):
 
     @property
     def partitions(self) -> list[TopicPartition]:
-        """Those that both sides have."""
+        """The partitions that both sides have."""
         if self.source is None or self.target is None:
             return []
         return self.target.partitions[: self.source.partitions]
@@ -105,7 +110,7 @@ class Pair(NamedTuple):
 
     @property
     def is_compacted(self) -> bool:
-        return any("compact" in each.settings.get("cleanup.policy", "") for each in (self.source, self.target) if each)
+        return any("compact" in side.settings.get("cleanup.policy", "") for side in (self.source, self.target) if side)
 
 
 def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
@@ -113,12 +118,14 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
 
     :raises KafkaConfigurationError: a pattern matches nothing
     """
-    source, target, chosen = migration.source, migration.target, migration.topics
+    source = migration.source
+    target = migration.target
+    chosen = migration.topics
     theirs = source.patiently(lambda: source.topics(chosen.may_have))
     ours = source.patiently(lambda: target.topics(chosen.may_have))
-    names = {name for name, each in theirs.items() if chosen.has(name, bool(each.settings.get(BINDING)))}
-    for name, each in ours.items():
-        if each.copy_of.startswith(f"{source.cluster_id}/") and chosen.has(name, each.is_for_delays):
+    names = {name for name, topic in theirs.items() if chosen.has(name, bool(topic.settings.get(BINDING)))}
+    for name, copy in ours.items():
+        if copy.copy_of.startswith(f"{source.cluster_id}/") and chosen.has(name, copy.is_for_delays):
             names.add(name)
     if checks_patterns:
         chosen.check(list(names), "topic of the source that the user may describe")
@@ -136,16 +143,24 @@ def pair_of(
     if source is None:
         way_out = f"Delete the copy, or keep it with `klamm migrate promote --force {name}`"
         return pair._replace(problem=f"the source no longer has it, or hides it from this user. {way_out}")
-    copy_of = f"{cluster_id}/{source.topic_id}{FOR_DELAYS if source.settings.get(BINDING) else ''}"
-    if problem := source.error or (target and _conflict(target, copy_of, source.partitions)):
-        return pair._replace(problem=problem)
+    if source.error:
+        return pair._replace(problem=source.error)
+
+    copy_of = f"{cluster_id}/{source.topic_id}"
+    if source.settings.get(BINDING):
+        copy_of += FOR_DELAYS
+    if target is not None and (conflict := _conflict(target, copy_of, source.partitions)):
+        return pair._replace(problem=conflict)
+
+    our_settings = defaults if target is None else target.settings
     changes = {COPY_OF: copy_of} if target is None else {}
     # Values are compared, and not their sources: Kafka calls what follows from log.retention.hours a default.
-    for setting in source.settings.keys() & TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED:
-        key, value = TOPIC_CONFIG_KEYS[setting], source.settings[setting]
+    for setting in source.settings.keys() & _COPIED:
+        key = TOPIC_CONFIG_KEYS[setting]
+        value = source.settings[setting]
         if refusal := validate(setting, value):
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
-        if key.normalized(value) != key.normalized((defaults if target is None else target.settings)[setting]):
+        if key.normalized(value) != key.normalized(our_settings[setting]):
             changes[setting] = value
     return pair._replace(changes=dict(sorted(changes.items())))
 
@@ -163,9 +178,9 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
 
 def left_out_settings(topic: SourceTopic) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
-    return sorted(topic.set_names - (TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED) - {COPY_OF, BINDING})
+    return sorted(topic.set_names - _COPIED - {COPY_OF, BINDING})
 
 
 def start_over(topic: str) -> str:
-    """The way out for a copy that cannot be continued."""
+    """Returns the advice for a copy that cannot be continued."""
     return f"To delete the copy and make a new one, run `klamm migrate copy` with `--again {topic}`"

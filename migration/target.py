@@ -22,11 +22,11 @@ from ..proto import broker_pb2 as pb
 from ..proto.copies import COPY_OF
 from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
-from .source import PARTITION_BYTES, Bounds, Fetched
+from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
 
 NOTES: Final = "klamm-migrate"
 PROMOTIONS: Final = "klamm-migrate-promoted"
-"""Has the ends of the promoted partitions. It is a second group, so that a running copier cannot overwrite them."""
+"""The group with the ends of promoted partitions. It is separate, so that a running copier cannot overwrite them."""
 FOR_DELAYS: Final = "/delays"
 """Ends the value of `klamm.copy.of` if the source is an inbox or a ladder. The copy is bound when it is promoted."""
 _SILENCE_MS_MAX: Final = 90_000
@@ -53,7 +53,10 @@ class Note:
 
     def at(self, end: int) -> OffsetAndMetadata:
         """Returns the commit that stores it. Texts are cut, so that they fit its metadata."""
-        fields = {key: it[:_TEXT_LENGTH_MAX] if isinstance(it, str) else it for key, it in asdict(self).items()}
+        fields = asdict(self)
+        for key, value in fields.items():
+            if isinstance(value, str):
+                fields[key] = value[:_TEXT_LENGTH_MAX]
         return OffsetAndMetadata(end, json.dumps(fields, ensure_ascii=False))
 
     @property
@@ -83,11 +86,11 @@ class TargetTopic(NamedTuple):
 
     @property
     def partitions(self) -> list[TopicPartition]:
-        return [TopicPartition(each.topic, each.partition) for each in self.info.partitions]
+        return [TopicPartition(partition.topic, partition.partition) for partition in self.info.partitions]
 
 
 class Target:
-    """Any thread may call it. All methods raise `KafkaError`."""
+    """The cluster that gets the copies. Any thread may call it, and all methods raise `KafkaError`."""
 
     def __init__(self, bootstrap_servers: str | None) -> None:
         arguments: dict[str, Any] = {"bootstrap_servers": bootstrap_servers, "client_id": "klamm-migrate"}
@@ -101,73 +104,89 @@ class Target:
             loop_thread().run(self._cluster.close())
 
     def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, TargetTopic]:
-        infos = [each for each in self.admin.describe_topics() if not each.is_internal and is_wanted(each.name)]
-        settings = self.settings(ConfigResourceType.TOPIC, [each.name for each in infos])
+        """Returns the wanted topics, without the internal ones."""
+        infos = [info for info in self.admin.describe_topics() if not info.is_internal and is_wanted(info.name)]
+        settings = self.settings(ConfigResourceType.TOPIC, [info.name for info in infos])
         # After the settings, because a promotion changes those last.
         promoted: dict[str, dict[TopicPartition, int]] = {}
         for name, offset in self.offsets_of(PROMOTIONS).items():
             promoted.setdefault(name.topic, {})[name] = offset
-        return {each.name: TargetTopic(each, settings[each.name], promoted.get(each.name, {})) for each in infos}
+        return {info.name: TargetTopic(info, settings[info.name], promoted.get(info.name, {})) for info in infos}
 
     def settings(self, kind: ConfigResourceType, names: Iterable[str]) -> dict[str, dict[str, str]]:
         """Returns the effective settings of any number of topics, groups or brokers."""
-        resources, found = [ConfigResource(kind, name) for name in names], {}
+        resources = [ConfigResource(kind, name) for name in names]
+        settings = {}
         for start in range(0, len(resources), _PER_REQUEST):
             for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
-                found[resource.name] = {each.name: each.value for each in entries}
-        return found
+                settings[resource.name] = {entry.name: entry.value for entry in entries}
+        return settings
 
     def defaults(self) -> dict[str, str]:
         """Returns the settings that a new topic would have."""
-        broker = next(each for each in self.admin.describe_cluster().brokers if not each.fenced)
+        broker = next(broker for broker in self.admin.describe_cluster().brokers if not broker.fenced)
         [values] = self.settings(ConfigResourceType.BROKER, [str(broker.broker_id)]).values()
         return {name: values.get(key.broker_synonym, key.default or "") for name, key in TOPIC_CONFIG_KEYS.items()}
 
     def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
-        starts, ends = self.offsets(partitions, EARLIEST), self.offsets(partitions, LATEST)
-        stables = {each.topic_partition: each.last_stable_offset for each in self.admin.list_open_transactions()}
+        """Returns the bounds of these partitions."""
+        starts = self.offsets(partitions, EARLIEST)
+        ends = self.offsets(partitions, LATEST)
+        transactions = self.admin.list_open_transactions()
+        stables = {transaction.topic_partition: transaction.last_stable_offset for transaction in transactions}
         return {name: Bounds(starts[name], min(stables.get(name, end), end), end) for name, end in ends.items()}
 
     def offsets(self, partitions: Collection[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
-        """Like `Admin.list_offsets`, but without the partitions that have no such record."""
-        found = self.admin.list_offsets(dict.fromkeys(partitions, timestamp))
-        return {name: each.offset for name, each in found.items() if each is not None}
+        """Returns offsets by time, like `Admin.list_offsets`, but without the partitions that have no such record."""
+        offsets = self.admin.list_offsets(dict.fromkeys(partitions, timestamp))
+        return {name: entry.offset for name, entry in offsets.items() if entry is not None}
 
     def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
-        """Like `Source.read`."""
+        """Fetches from one partition without waiting for new records, like `Source.read`."""
         level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
         request = pb.FetchRequest(max_bytes=PARTITION_BYTES, isolation_level=level)
-        wanted = request.partitions.add(**partition._asdict(), fetch_offset=offset, partition_max_bytes=PARTITION_BYTES)
-        wanted.current_leader_epoch = wanted.last_fetched_epoch = NONE_ID
+        request.partitions.add(
+            topic=partition.topic,
+            partition=partition.partition,
+            fetch_offset=offset,
+            partition_max_bytes=PARTITION_BYTES,
+            current_leader_epoch=NONE_ID,
+            last_fetched_epoch=NONE_ID,
+        )
 
         async def fetch() -> Any:
-            cluster = self._cluster = self._cluster or ClusterClient(self._config)
+            if self._cluster is None:
+                self._cluster = ClusterClient(self._config)
+            cluster = self._cluster
             await cluster.refresh((partition.topic,))
             if (leader := cluster.cache.leader_of(partition)) is None:
                 raise LeaderNotAvailableError(f"{partition} has no leader")
             return await cluster.call_broker(leader.broker_id, "Fetch", request, _FETCH_MS)
 
-        [found] = loop_thread().run(fetch()).partitions
-        if found.error_code:
-            raise error_for(found.error_code, found.error_message)
-        bounds = Bounds(found.log_start_offset, found.last_stable_offset, found.high_watermark)
-        aborted = [(each.first_offset, each.producer_id) for each in found.aborted_transactions]
-        return Fetched(found.records, bounds, aborted)
+        [response] = loop_thread().run(fetch()).partitions
+        if response.error_code:
+            raise error_for(response.error_code, response.error_message)
+        bounds = Bounds(response.log_start_offset, response.last_stable_offset, response.high_watermark)
+        aborted = [AbortedTransaction(entry.first_offset, entry.producer_id) for entry in response.aborted_transactions]
+        return Fetched(response.records, bounds, aborted)
 
     def offsets_of(self, group: str, *, is_share_group: bool = False) -> dict[TopicPartition, int]:
         """Returns the committed offsets of a group, or the start offsets of a share group."""
         with suppress(GroupIdNotFoundError):
             if is_share_group:
-                return {name: each.start_offset for name, each in self.admin.list_share_group_snapshots(group).items()}
-            return {name: each.offset for name, each in self.admin.list_consumer_group_offsets(group).items()}
+                snapshots = self.admin.list_share_group_snapshots(group)
+                return {partition: snapshot.start_offset for partition, snapshot in snapshots.items()}
+            commits = self.admin.list_consumer_group_offsets(group)
+            return {partition: commit.offset for partition, commit in commits.items()}
         return {}
 
     def notes(self) -> dict[TopicPartition, Note]:
-        found = {}
-        for name, each in self.admin.list_consumer_group_offsets(NOTES).items():
+        """Returns what copiers have last noted about each partition."""
+        notes = {}
+        for name, commit in self.admin.list_consumer_group_offsets(NOTES).items():
             with suppress(ValueError, TypeError):  # somebody has reset the group
-                found[name] = Note(**json.loads(each.metadata))
-        return found
+                notes[name] = Note(**json.loads(commit.metadata))
+        return notes
 
     def commit(self, group: str, offsets: Mapping[TopicPartition, OffsetAndMetadata | int]) -> None:
         """Commits any number of offsets."""

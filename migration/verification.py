@@ -25,12 +25,14 @@ from .survey import Migration, Pair, survey
 _WAIT_S: Final = 3.5 * REFRESH_S
 """For a running copier. An offset of a group can need two of its rounds."""
 _LOOK_AGAIN_S: Final = 1.0
-_WORDS: Final = ("starts at", "is committed up to", "ends at")
 
 
 @dataclass(slots=True)
 class Verification:
-    """`changes` are differences that somebody may have made on purpose, and that the copier does not undo."""
+    """The outcome of a comparison.
+
+    `changes` are differences that somebody may have made on purpose, and that the copier does not undo.
+    """
 
     differences: list[str] = field(default_factory=list)
     changes: list[str] = field(default_factory=list)
@@ -48,11 +50,12 @@ class Snapshot(NamedTuple):
 
 
 def snapshot(migration: Migration, *, final: bool = False) -> Snapshot:
-    """For `final`, see `Source.groups`."""
-    source, pairs = migration.source, survey(migration)
-    sound = [each for each in pairs if not each.problem]
-    groups = source_groups(migration, {each.name for each in sound if not each.is_promoted}, final=final)
-    partitions = [name for each in sound for name in each.partitions]
+    """Returns the topics, bounds and groups that the source has now. For `final`, see `Source.groups`."""
+    source = migration.source
+    pairs = survey(migration)
+    sound = [pair for pair in pairs if not pair.problem]
+    groups = source_groups(migration, {pair.name for pair in sound if not pair.is_promoted}, final=final)
+    partitions = [name for pair in sound for name in pair.partitions]
     return Snapshot(pairs, source.patiently(lambda: source.bounds(partitions)), groups)
 
 
@@ -64,70 +67,148 @@ def verify(
     :param on_progress: gets the number of offsets that were compared, and their total
     :param reads_all: if False, only the records of compacted topics are read
     """
-    before, deadline = snapshot(migration), time.monotonic() + _WAIT_S
+    before = snapshot(migration)
+    deadline = time.monotonic() + _WAIT_S
     while True:
-        found, ends = _compare_offsets(migration, before)
-        _compare_the_rest(migration, before, found)
-        notes = migration.target.notes()
-        has_copier = any(notes[name].has_copier for name in before.bounds.keys() & notes.keys())
-        if not found.differences and not _is_complete(before):  # it was created just now, and was not compared
-            found.differences.append("a topic was still being created; run this again")
-        if not found.differences or not has_copier or time.monotonic() > deadline:
+        verification, ends = _compare_offsets(migration, before)
+        _compare_schemas(migration, verification)
+        _compare_rights(migration, before, verification)
+        _compare_group_settings(migration, before, verification)
+        if not verification.differences and not _is_complete(before):  # it was created just now, and was not compared
+            verification.differences.append("a topic was still being created; run this again")
+
+        notes = [note for partition, note in migration.target.notes().items() if partition in before.bounds]
+        has_copier = any(note.has_copier for note in notes)
+        if not verification.differences or not has_copier or time.monotonic() > deadline:
             break
         time.sleep(_LOOK_AGAIN_S)
         if not _is_complete(before):
             before = snapshot(migration)
-    found.differences += [note.stopped for name, note in notes.items() if note.stopped and name in before.bounds]
-    compacted = {each.name for each in before.pairs if each.is_compacted}
-    ends = {name: end for name, end in ends.items() if reads_all or name.topic in compacted}
-    sizes = {name: max(0, end - before.bounds[name].start) for name, end in ends.items()}
-    done = 0
-    for name, end in ends.items():
-        on_progress(done, sum(sizes.values()))
-        if text := difference(migration, name, is_compacted=name.topic in compacted, end=end):
-            found.differences.append(f"{name}: {text}")
-        done += sizes[name]
-    return found
+
+    verification.differences += [note.stopped for note in notes if note.stopped]
+    verification.differences += _differences_of_records(migration, before, ends, on_progress, reads_all=reads_all)
+    return verification
 
 
 def _is_complete(now: Snapshot) -> bool:
-    return not any(each.problem or each.lacks_something for each in now.pairs)
+    """Returns True if Klamm has every chosen topic, with all its partitions and settings."""
+    return not any(pair.problem or pair.lacks_something for pair in now.pairs)
+
+
+def _differences_of_records(
+    migration: Migration,
+    before: Snapshot,
+    ends: Mapping[TopicPartition, int],
+    on_progress: Callable[[int, int], None],
+    *,
+    reads_all: bool,
+) -> Iterator[str]:
+    """Reads both sides up to `ends`, and yields the first difference of each partition."""
+    compacted = {pair.name for pair in before.pairs if pair.is_compacted}
+    sizes = {
+        partition: max(0, end - before.bounds[partition].start)
+        for partition, end in ends.items()
+        if reads_all or partition.topic in compacted
+    }
+    total = sum(sizes.values())
+    done = 0
+    for partition, size in sizes.items():
+        on_progress(done, total)
+        if text := difference(migration, partition, is_compacted=partition.topic in compacted, end=ends[partition]):
+            yield f"{partition}: {text}"
+        done += size
 
 
 def _compare_offsets(migration: Migration, before: Snapshot) -> tuple[Verification, dict[TopicPartition, int]]:
-    """Also returns the ends up to which the records can be compared."""
+    """Compares topics, bounds and groups. Returns the outcome, and the ends up to which records can be compared."""
     target = migration.target
-    ours = migration.source.patiently(lambda: target.bounds(before.bounds))
-    offsets = {each.name: target.offsets_of(each.name, is_share_group=each.is_share_group) for each in before.groups}
+    our_bounds = migration.source.patiently(lambda: target.bounds(before.bounds))
+    our_offsets = {
+        group.name: target.offsets_of(group.name, is_share_group=group.is_share_group) for group in before.groups
+    }
     after = snapshot(migration)
-    found, ends = Verification(topics=len(before.pairs), partitions=len(ours), groups=len(before.groups)), {}
-    names_before = {each.name for each in before.pairs}
-    for pair in (each for each in after.pairs if each.name in names_before):
-        found.differences += (f"{pair.name}: {text}" for text in _differences_of_topic(pair))
-        for name in (name for name in pair.partitions if name in ours and name in after.bounds):
+
+    verification = Verification(topics=len(before.pairs), partitions=len(our_bounds), groups=len(before.groups))
+    ends = _compare_topics(before, our_bounds, after, verification)
+    running = {group.group_id for group in target.admin.list_consumer_groups() if group.state not in WITHOUT_MEMBERS}
+    _compare_groups(before, our_offsets, after, running, verification)
+    return verification, ends
+
+
+def _compare_topics(
+    before: Snapshot, ours: Mapping[TopicPartition, Bounds], after: Snapshot, verification: Verification
+) -> dict[TopicPartition, int]:
+    """Adds the differences of topics and their bounds. Returns the ends that both sides have reached."""
+    differences = verification.differences
+    names_before = {pair.name for pair in before.pairs}
+    ends = {}
+    for pair in after.pairs:
+        if pair.name not in names_before:
+            continue
+        differences.extend(f"{pair.name}: {text}" for text in _differences_of_topic(pair))
+        for partition in pair.partitions:
+            if partition not in ours or partition not in after.bounds:
+                continue
             assert pair.target is not None
-            first, last, promoted_at = before.bounds[name], after.bounds[name], pair.target.promoted_at.get(name, 0)
-            if pair.is_promoted and last.end > promoted_at:
-                found.differences.append(f"{name}: the source got {last.end - promoted_at} offsets after the promotion")
-            for words, least, value, most in zip(_WORDS, first, ours[name], last, strict=True):
-                if not pair.is_promoted and not least <= value <= most:
-                    found.differences.append(f"{name}: the copy {words} offset {value}, and the source {words} {most}")
-            ends[name] = min(first.end, promoted_at if pair.is_promoted else ours[name].end)
-    running = {each.group_id for each in target.admin.list_consumer_groups() if each.state not in WITHOUT_MEMBERS}
-    latest = {each.name: each.offsets for each in after.groups}
-    for group in before.groups:
-        here, there = offsets[group.name], {**group.offsets, **latest.get(group.name, {})}
-        lagging = behind(group, here)
-        ahead = [name for name, each in there.items() if here.get(name, -1) > each.offset and group.name not in running]
-        for name in (*lagging, *ahead):
-            line = f"group {group.name} in {name}: Klamm is at {here.get(name)}, and the source at {there[name].offset}"
-            if name not in lagging:
-                found.changes.append(line)
-            elif name in after.bounds and there[name].offset > after.bounds[name].end:
-                found.differences.append(f"{line}, which is after the end; reset the group there")
+            first = before.bounds[partition]
+            last = after.bounds[partition]
+            if pair.is_promoted:
+                our_end = pair.target.promoted_at.get(partition, 0)
+                if last.end > our_end:
+                    differences.append(f"{partition}: the source got {last.end - our_end} offsets after the promotion")
             else:
-                found.differences.append(f"{line}; stop it on Klamm" if group.name in running else line)
-    return found, ends
+                our_end = ours[partition].end
+                differences.extend(_differences_of_bounds(partition, first, ours[partition], last))
+            ends[partition] = min(first.end, our_end)
+    return ends
+
+
+def _differences_of_bounds(partition: TopicPartition, first: Bounds, ours: Bounds, last: Bounds) -> Iterator[str]:
+    """Yields a line for each bound of the copy that is not between the source's first and last value."""
+
+    def line(verb: str, our_offset: int, their_offset: int) -> str:
+        return f"{partition}: the copy {verb} offset {our_offset}, and the source {verb} {their_offset}"
+
+    if not first.start <= ours.start <= last.start:
+        yield line("starts at", ours.start, last.start)
+    if not first.stable <= ours.stable <= last.stable:
+        yield line("is committed up to", ours.stable, last.stable)
+    if not first.end <= ours.end <= last.end:
+        yield line("ends at", ours.end, last.end)
+
+
+def _compare_groups(
+    before: Snapshot,
+    our_offsets: Mapping[str, Mapping[TopicPartition, int]],
+    after: Snapshot,
+    running: set[str],
+    verification: Verification,
+) -> None:
+    """Adds a difference where a group is behind on Klamm, and a change where it is ahead.
+
+    :param running: the groups that have members on Klamm, which are expected to be ahead
+    """
+    latest = {group.name: group.offsets for group in after.groups}
+    for group in before.groups:
+        ours = our_offsets[group.name]
+        theirs = {**group.offsets, **latest.get(group.name, {})}
+        lagging = behind(group, ours)
+        ahead = []
+        if group.name not in running:
+            ahead = [partition for partition, commit in theirs.items() if ours.get(partition, -1) > commit.offset]
+
+        for partition in (*lagging, *ahead):
+            our_offset = ours.get(partition)
+            their_offset = theirs[partition].offset
+            line = f"group {group.name} in {partition}: Klamm is at {our_offset}, and the source at {their_offset}"
+            if partition not in lagging:
+                verification.changes.append(line)
+            elif partition in after.bounds and their_offset > after.bounds[partition].end:
+                verification.differences.append(f"{line}, which is after the end; reset the group there")
+            elif group.name in running:
+                verification.differences.append(f"{line}; stop it on Klamm")
+            else:
+                verification.differences.append(line)
 
 
 def _differences_of_topic(pair: Pair) -> Iterator[str]:
@@ -142,25 +223,37 @@ def _differences_of_topic(pair: Pair) -> Iterator[str]:
             yield f"{name} is {pair.target.settings[name]} in the copy, and {value} at the source"
 
 
-def _compare_the_rest(migration: Migration, before: Snapshot, found: Verification) -> None:
-    """Adds the differences of schemas, ACLs, quotas and the settings of groups."""
+def _compare_schemas(migration: Migration, verification: Verification) -> None:
     schemas = schemas_to_copy(migration)
-    found.differences += (f"Klamm's registry lacks {each}" for each in (*schemas.added, *schemas.changed))
-    found.differences += schemas.conflicts
+    verification.differences += (f"Klamm's registry lacks {missing}" for missing in (*schemas.added, *schemas.changed))
+    verification.differences += schemas.conflicts
+
+
+def _compare_rights(migration: Migration, before: Snapshot, verification: Verification) -> None:
+    """Adds the differences of ACLs and quotas."""
     theirs, ours = acls_of(migration)
-    found.differences += sorted(f"Klamm lacks the ACL: {each}" for each in theirs - ours)
-    groups = {each.name for each in before.groups}
-    topics = {each.name for each in before.pairs if not each.is_promoted}
-    copied = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups}
-    extra = (each for each in ours - theirs if each.name in copied.get(each.resource_type, ()))
-    found.changes += sorted(f"only Klamm has the ACL: {each}" for each in extra)
-    for quota, limits in differing_quotas(migration):
-        lines = found.differences if limits is None else found.changes
-        lines.append(f"the quota of {dict(quota.entity)} is {limits} on Klamm, and {quota.limits} at the source")
-    settings = group_settings(migration)
-    for name, here in migration.target.settings(ConfigResourceType.GROUP, sorted(groups & settings.keys())).items():
-        for key, value in sorted(settings[name].items() - here.items()):
-            found.changes.append(f"group {name}: {key} is {here.get(key)} on Klamm, and {value} at the source")
+    verification.differences += sorted(f"Klamm lacks the ACL: {acl}" for acl in theirs - ours)
+    copied = {
+        ResourceType.TOPIC: {pair.name for pair in before.pairs if not pair.is_promoted},
+        ResourceType.GROUP: {group.name for group in before.groups},
+    }
+    extra = (acl for acl in ours - theirs if acl.name in copied.get(acl.resource_type, ()))
+    verification.changes += sorted(f"only Klamm has the ACL: {acl}" for acl in extra)
+
+    for quota, our_limits in differing_quotas(migration):
+        line = f"the quota of {dict(quota.entity)} is {our_limits} on Klamm, and {quota.limits} at the source"
+        if our_limits is None:
+            verification.differences.append(line)
+        else:
+            verification.changes.append(line)
+
+
+def _compare_group_settings(migration: Migration, before: Snapshot, verification: Verification) -> None:
+    theirs = group_settings(migration)
+    names = sorted({group.name for group in before.groups} & theirs.keys())
+    for name, ours in migration.target.settings(ConfigResourceType.GROUP, names).items():
+        for key, value in sorted(theirs[name].items() - ours.items()):
+            verification.changes.append(f"group {name}: {key} is {ours.get(key)} on Klamm, and {value} at the source")
 
 
 def schemas_to_copy(migration: Migration) -> Imported:
