@@ -79,9 +79,9 @@ class _SayOnStderr(logging.Handler):
 
 
 @contextmanager
-def _explained_delays() -> Iterator[None]:
-    """Explains on standard error why records are delayed."""
-    from ..client.produce.delays import logger  # imported late, like the producer
+def _explained_waits() -> Iterator[None]:
+    """Explains on standard error why records wait."""
+    from ..client.produce.wait_log import logger  # imported late, like the producer
 
     handler = _SayOnStderr()
     level = logger.level
@@ -242,7 +242,7 @@ def produce(
         transactional_id=f"klamm-produce-{uuid4()}" if transactional else None,
         transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
     )
-    with _explained_delays(), producer:
+    with _explained_waits(), producer:
         is_new = not when and _create_if_missing(bootstrap_servers, producer, topic, is_wanted=create_topic)
         if file is None and sys.stdin.isatty():
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)

@@ -28,13 +28,13 @@ from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..structs import BrokerAddress
 from .accumulator import Accumulator
 from .config import ProducerConfig
-from .delays import DelayLog
 from .failures import Failures
 from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, SentBatch
 from .producer_batch import ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
 from .transaction_manager import TransactionManager
+from .wait_log import WaitLog
 
 logger = logging.getLogger(__name__)
 
@@ -109,7 +109,7 @@ class Sender:
         )
         self._metadata = MetadataRefresher(cluster, self.wake_here)
         self._backoff = Backoff(cluster.random, initial_ms=_BROKEN_WAIT_MS)
-        self._delays = DelayLog(cluster.cache, config.delivery_timeout_ms)
+        self._wait_log = WaitLog(cluster.cache, config.delivery_timeout_ms)
         self._tick: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pump_due = False
@@ -508,7 +508,7 @@ class Sender:
     def _expire(self, now_ms: int) -> None:
         before_ms = now_ms - self._config.delivery_timeout_ms
         with self._accumulator.lock, self._accumulator.busy:
-            self._delays.look(self._accumulator.active.values(), now_ms)
+            self._wait_log.look(self._accumulator.active.values(), now_ms)
             expired = [
                 (queue, batch) for queue in self._accumulator.active.values() for batch in queue.expired(before_ms)
             ]

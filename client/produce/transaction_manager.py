@@ -43,9 +43,9 @@ from ...proto.identifiers import NONE_ID
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from .config import ProducerConfig
-from .delays import coordinator_delay_log
 from .failures import Failures
 from .producer_session import ProducerSession
+from .wait_log import coordinator_wait_log
 
 logger = logging.getLogger(__name__)
 
@@ -392,7 +392,7 @@ class TransactionManager:
             return response
 
         try:
-            on_retry = coordinator_delay_log(self._cluster.clock.monotonic_ms)
+            on_retry = coordinator_wait_log(self._cluster.clock.monotonic_ms)
             response = await self._coordinator.retrying(what, attempt, self._remaining_ms(), on_retry)
         except _FENCED:
             self.state = State.FENCED

@@ -16,7 +16,7 @@ from klamm.cli.app import app
 from klamm.cli.terminal import output
 from klamm.client import Admin
 from klamm.client.network.loop_thread import loop_thread
-from klamm.client.produce import delays
+from klamm.client.produce import wait_log
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
@@ -95,18 +95,18 @@ def test_one_partition_is_singular(cluster: FakeCluster) -> None:
 
 @pytest.mark.slow
 def test_produce_says_once_why_it_waits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delays, "_PATIENCE_MS", 0)
+    monkeypatch.setattr(wait_log, "_PATIENCE_MS", 0)
     fault = ProduceFault(error=ErrorCode.NOT_ENOUGH_REPLICAS, times=10**6)
     cluster.faults.append(fault)
-    look, looks_at_a_refusal = delays.DelayLog.look, []
+    look, looks_at_a_refusal = wait_log.WaitLog.look, []
 
-    def end_the_fault_after_three_looks(log: delays.DelayLog, queues: Any, now_ms: int) -> None:
+    def end_the_fault_after_three_looks(log: wait_log.WaitLog, queues: Any, now_ms: int) -> None:
         look(log, queues, now_ms)
         looks_at_a_refusal.extend(queue for queue in queues if queue.last_error)
         if len(looks_at_a_refusal) == 3:
             fault.times = 1
 
-    monkeypatch.setattr(delays.DelayLog, "look", end_the_fault_after_three_looks)
+    monkeypatch.setattr(wait_log.WaitLog, "look", end_the_fault_after_three_looks)
     done = klamm("produce", "orders", "-p", "1", cluster=cluster, stdin=b"x\n")
     waiting, wrote = done.stderr.splitlines()
     assert waiting.startswith("Waiting to write to orders-1: NOT_ENOUGH_REPLICAS: ")

@@ -17,7 +17,7 @@ _PATIENCE_MS: Final = 2000
 """The failover after a crash is usually over sooner, and is not worth a message."""
 
 
-class DelayLog:
+class WaitLog:
     """Logs each reason once, however many partitions have it. It does so again if the reason goes and returns."""
 
     def __init__(self, cache: MetadataCache, delivery_timeout_ms: float) -> None:
@@ -29,21 +29,21 @@ class DelayLog:
         """Logs any new reason why the unfinished batches of these queues wait. Needs the lock of the accumulator."""
         if not logger.isEnabledFor(logging.INFO):
             return
-        delayed: dict[str, PartitionQueue] = {}
+        waiting: dict[str, PartitionQueue] = {}
         for queue in queues:
             has_leader = self._cache.leader_of(queue.topic_partition) is not None
             reason = queue.last_error if has_leader else "the partition has no leader"
             if reason and queue.expired(now_ms - _PATIENCE_MS):
-                delayed.setdefault(reason, queue)
-        for reason, queue in delayed.items():
+                waiting.setdefault(reason, queue)
+        for reason, queue in waiting.items():
             if reason not in self._logged:
                 topic, partition = queue.topic_partition
                 message = "Waiting to write to %s-%d: %s. Each record is retried for up to %g seconds."
                 logger.info(message, topic, partition, reason.rstrip("."), self._timeout_s)
-        self._logged = set(delayed)
+        self._logged = set(waiting)
 
 
-def coordinator_delay_log(now_ms: Callable[[], int]) -> Callable[[KafkaError], None]:
+def coordinator_wait_log(now_ms: Callable[[], int]) -> Callable[[KafkaError], None]:
     """Returns a listener for the failed attempts of one call to the transaction coordinator. It logs at most once."""
     due_ms: int | None = now_ms() + _PATIENCE_MS
 
