@@ -127,5 +127,13 @@ class ConsumerRecord(Generic[V_co, K_co]):
         return f"ConsumerRecord({', '.join(f'{name}={value!r}' for name, value in self._asdict().items())})"
 
 
+def headers_size(headers: list[tuple[str, bytes | None]]) -> int:
+    """Returns the number of bytes in the names and values of these headers."""
+    size = 0
+    for name, content in headers:
+        size += len(name.encode()) + len(content or b"")
+    return size
+
+
 def _as_tuple(other: Any) -> Any:
     return other._values() if isinstance(other, ConsumerRecord) else other

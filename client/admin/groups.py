@@ -264,9 +264,15 @@ class AsyncGroupAdmin:
         return offsets
 
     async def _with_coordinator(
-        self, group_id: str, what: str, attempt: Callable[[CoordinatorClient], Awaitable[Result]]
+        self,
+        name: str,
+        what: str,
+        attempt: Callable[[CoordinatorClient], Awaitable[Result]],
+        *,
+        is_transactional: bool = False,
     ) -> Result:
-        client = CoordinatorClient(self._client(), group_id)
+        """Asks the coordinator of a group or of a transactional id, or the next one if it moves."""
+        client = CoordinatorClient(self._client(), name, is_transactional=is_transactional)
         try:
             return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
         finally:

@@ -20,8 +20,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
-from ..config import CommonConfig
-from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from ..network.every_broker import ask_every_broker
 from ..network.leader import with_leader
@@ -33,6 +31,7 @@ from ..structs import (
     TransactionDescription,
     TransactionListing,
 )
+from .groups import AsyncGroupAdmin
 
 Result = TypeVar("Result")
 
@@ -45,13 +44,8 @@ _TIMEOUT_AFTER_FENCING_MS: Final = 1
 _CAN_END: Final = ("Ongoing", "PrepareCommit", "PrepareAbort")
 
 
-class AsyncTransactionAdmin:
+class AsyncTransactionAdmin(AsyncGroupAdmin):
     """The methods of AsyncAdmin for transactions."""
-
-    _config: CommonConfig
-
-    def _client(self) -> ClusterClient:
-        raise NotImplementedError
 
     async def list_transactions(
         self,
@@ -98,8 +92,8 @@ class AsyncTransactionAdmin:
 
         async def describe(name: str) -> TransactionDescription:
             async with limit:
-                return await self._with_transaction_coordinator(
-                    name, "description", lambda client: _describe(client, name)
+                return await self._with_coordinator(
+                    name, "description", lambda client: _describe(client, name), is_transactional=True
                 )
 
         names = list(dict.fromkeys(transactional_ids))
@@ -121,7 +115,7 @@ class AsyncTransactionAdmin:
                 response: pb.InitProducerIdResponse = await client.call("InitProducerId", request)
                 _raise(response.error_code, response.error_message, f"transactional id {client.name!r}")
 
-            await self._with_transaction_coordinator(name, "fencing", fence)
+            await self._with_coordinator(name, "fencing", fence, is_transactional=True)
 
     async def describe_producers(self, partitions: Iterable[Partition]) -> dict[TopicPartition, list[ProducerState]]:
         """Returns the idempotent and transactional producers that the leaders of these partitions know."""
@@ -237,15 +231,6 @@ class AsyncTransactionAdmin:
         timeout_ms = self._config.request_timeout_ms
         await cluster.refresh((topic_partition.topic,))
         return await with_leader(cluster, topic_partition, lambda at: attempt(at, topic_partition), timeout_ms)
-
-    async def _with_transaction_coordinator(
-        self, name: str, what: str, attempt: Callable[[CoordinatorClient], Coroutine[Any, Any, Result]]
-    ) -> Result:
-        client = CoordinatorClient(self._client(), name, is_transactional=True)
-        try:
-            return await client.retrying(what, lambda: attempt(client), self._config.request_timeout_ms)
-        finally:
-            await client.close()
 
 
 async def _describe(client: CoordinatorClient, name: str) -> TransactionDescription:

@@ -10,7 +10,7 @@ from ...proto.records import codec
 from ...proto.records.batch import HEADER_SIZE, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ...proto.records.compression import decompress
 from ...proto.records.cursor import RecordCursor
-from ..consumer_record import ConsumerRecord
+from ..consumer_record import ConsumerRecord, headers_size
 from .positions import OpenBatch
 
 _POLL_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -101,7 +101,7 @@ class CodecReader(CursorReader):
                 None,
                 -1 if key is None else len(key),
                 -1 if value is None else len(value),
-                _headers_size(headers) if headers else -1,
+                headers_size(headers) if headers else -1,
             )
             taken.append(consumer_record)
             if len(taken) >= records_max:
@@ -112,10 +112,3 @@ class CodecReader(CursorReader):
 def _shared_fields(batch: OpenBatch) -> tuple[str, int, int | None, int]:
     topic, partition = batch.topic_partition
     return topic, partition, batch.leader_epoch, 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0
-
-
-def _headers_size(headers: list[tuple[str, bytes | None]]) -> int:
-    size = 0
-    for name, content in headers:
-        size += len(name.encode()) + len(content or b"")
-    return size

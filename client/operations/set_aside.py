@@ -17,6 +17,7 @@ from ...proto.records.batch import (
     parse_header,
 )
 from ...proto.records.transaction_marker import read_marker
+from ..consumer_record import headers_size
 from ..structs import ConsumerRecord, SetAsideInfo
 
 if TYPE_CHECKING:
@@ -97,8 +98,7 @@ def set_aside_records(
                     checksum=None,
                     serialized_key_size=-1 if key is None else len(key),
                     serialized_value_size=-1 if value is None else len(value),
-                    serialized_header_size=sum(len(name.encode()) + len(content or b"") for name, content in headers)
-                    or -1,
+                    serialized_header_size=headers_size(headers) if headers else -1,
                 )
 
 

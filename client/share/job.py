@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, NoReturn, Self
 from ...proto import records_pb2 as pb
 from ...proto.delays import delay_seconds
 from ...proto.errors import BadRecordError, IllegalStateError, KafkaTimeoutError
-from ..consumer_record import K_co, V_co
+from ..consumer_record import K_co, V_co, headers_size
 from ..network.waiter import Waiter
 from ..structs import ConsumerRecord
 from .runtime import ShareRuntime
@@ -246,5 +246,5 @@ def _record(record: pb.Record) -> ConsumerRecord:
         checksum=None,
         serialized_key_size=-1 if key is None else len(key),
         serialized_value_size=-1 if value is None else len(value),
-        serialized_header_size=sum(len(name.encode()) + len(data or b"") for name, data in headers) if headers else -1,
+        serialized_header_size=headers_size(headers) if headers else -1,
     )
