@@ -19,7 +19,8 @@ from .store import BucketError, Listed, MissingObjectError, Store
 def open_store(config: BucketConfig, file_system: FileSystem) -> Store:
     """Opens the store that the configuration names. Call it in the process that uses the store."""
     assert config.url is not None
-    if (url := BucketUrl.parse(config.url)).scheme == "file":
+    url = BucketUrl.parse(config.url)
+    if url.scheme == "file":
         return FolderStore(file_system, url.path, config.request_timeout_ms)
     from .cloud_store import CloudStore  # only now, because it imports obstore
 
@@ -27,7 +28,7 @@ def open_store(config: BucketConfig, file_system: FileSystem) -> Store:
 
 
 class Bucket:
-    """Has the methods of a `Store`. One per broker."""
+    """Wraps a `Store`, counts its calls, and refuses to change a bucket that is not the cluster's. One per broker."""
 
     def __init__(self, store: Store, cluster_id: str) -> None:
         self.store = store

@@ -44,7 +44,7 @@ _HINTS: Final = {
 
 
 class CloudStore:
-    """See `Store`."""
+    """A `Store` whose objects are in a cloud's bucket."""
 
     def __init__(self, config: BucketConfig, url: BucketUrl) -> None:
         self._config = config
@@ -68,7 +68,8 @@ class CloudStore:
                 if end is not None:
                     return memoryview(await client.get_range_async(key, start=start, end=end))
                 span: Any = {"range": {"offset": start}} if start else {}
-                return memoryview(await (await client.get_async(key, options=span)).buffer_async())
+                response = await client.get_async(key, options=span)
+                return memoryview(await response.buffer_async())
             except FileNotFoundError as error:
                 if _means_missing_key(error):
                     raise MissingObjectError(f"{key} is missing") from None
@@ -116,7 +117,9 @@ class CloudStore:
             raise BucketError(self._reason(error)) from None  # a traceback must not show the original either
 
     def _prepare(self) -> None:
-        if (options := self._read_options()) != self._options or self._client is None:
+        """Creates the client, or replaces it if its options have changed."""
+        options = self._read_options()
+        if options != self._options or self._client is None:
             self._options = options
             self._client = None
             self._client = _CLIENTS[self._url.scheme](self._url.name, prefix=self._url.path or None, **options)
@@ -127,22 +130,22 @@ class CloudStore:
         options: dict[str, Any] = {}
         client: dict[str, Any] = {"timeout": timedelta(milliseconds=config.request_timeout_ms)}
         if config.credentials is not None:
-            lines = _KEY_LINE.findall(Path(config.credentials).read_text(encoding="utf-8", errors="replace"))
-            options = {name.lower(): value for name, value in lines}
-            if not 0 < len(lines) == len(options):
-                raise ValueError(f"{config.credentials} must have one set of keys, in lines like AWS_ACCESS_KEY_ID=...")
+            options.update(_read_keys(config.credentials))
         if config.truststore is not None:
             client["root_certificate"] = Path(config.truststore).read_bytes()
-        endpoint = config.endpoint or next(filter(None, map(os.getenv, _ENDPOINT_VARIABLES.get(scheme, ()))), "")
+        endpoint = config.endpoint or _endpoint_in_environment(scheme)
         is_exposed = endpoint.startswith("http:") and urlsplit(endpoint).hostname not in _LOOPBACK
         if is_exposed and not config.allows_http:
             raise ValueError(f"the endpoint is on another machine, and has no TLS; use https, or set {ALLOW_HTTP}=true")
         client["allow_http"] = endpoint.startswith("http:")
-        options |= dict.fromkeys(_ENDPOINT_OPTIONS[scheme], endpoint) if endpoint else {}
+        if endpoint:
+            for name in _ENDPOINT_OPTIONS[scheme]:
+                options[name] = endpoint
         if scheme == "s3":
-            # Signing a body costs more than all the rest of a put. Garage's bulk delete fails for a missing key.
-            options |= {"unsigned_payload": not is_exposed, "disable_bulk_delete": True}
-            options |= {"region": config.region} if config.region else {}
+            options["unsigned_payload"] = not is_exposed  # signing a body costs more than all the rest of a put
+            options["disable_bulk_delete"] = True  # Garage's bulk delete fails for a missing key
+            if config.region:
+                options["region"] = config.region
         return {"config": options, "client_options": client, "retry_config": _RETRIES}
 
     def _reason(self, error: Exception) -> str:
@@ -151,16 +154,19 @@ class CloudStore:
         obstore's text has the URL and the server's answer, and both can hold keys. So only parts of it are used.
         """
         text = str(error)
-        if (request := re.search(r"performing [A-Z]+ (?:https?://(?:[^/\s]*@)?([^/?\s]+))?", text)) is None:
+        request = re.search(r"performing [A-Z]+ (?:https?://(?:[^/\s]*@)?(?P<server>[^/?\s]+))?", text)
+        if request is None:
             reason = re.sub(r"\?\S+", "", text.partition("\n")[0])
             for name, value in (*os.environ.items(), *self._options.get("config", {}).items()):
                 if _SECRET_NAME.match(name) and value:
                     reason = reason.replace(str(value).strip(), "[hidden]")
             return reason[:250]
-        if (server := request[1] or "the server").startswith(_ROLE_SERVERS):
+        server = request["server"] or "the server"
+        if server.startswith(_ROLE_SERVERS):
             return "no keys are set, and this machine has no role; see remote.log.storage.credentials.location"
         if status := _status(text):
-            code = "".join(re.findall(r"<Code>([A-Za-z]{1,40})<", text)[:1])
+            match = re.search(r"<Code>([A-Za-z]{1,40})<", text)
+            code = match[1] if match else ""
             return f"{server} has answered {status} {code}".rstrip() + _HINTS.get(status, "")
         if flaw := re.search(r"InvalidCertificate\(\s*(\w+)", text):
             return f"{server} has no valid certificate: {flaw[1]}; see remote.log.storage.ssl.truststore.location"
@@ -168,7 +174,24 @@ class CloudStore:
         return f"{server} cannot be reached: {cause[-1] if cause else 'no answer'}"
 
 
+def _read_keys(path: str) -> dict[str, str]:
+    """Reads a file of credentials, and returns them as options of obstore."""
+    lines = _KEY_LINE.findall(Path(path).read_text(encoding="utf-8", errors="replace"))
+    keys = {name.lower(): value for name, value in lines}
+    if not keys or len(keys) != len(lines):
+        raise ValueError(f"{path} must have one set of keys, in lines like AWS_ACCESS_KEY_ID=...")
+    return keys
+
+
+def _endpoint_in_environment(scheme: str) -> str:
+    for variable in _ENDPOINT_VARIABLES.get(scheme, ()):
+        if endpoint := os.getenv(variable):
+            return endpoint
+    return ""
+
+
 def _status(text: str) -> str:
+    """Returns the HTTP status in the text of an error, or "" if it has none."""
     match = re.search(r"status code: (\d{3})", text)
     return match[1] if match else ""
 

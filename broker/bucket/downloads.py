@@ -62,17 +62,18 @@ class _Download:
         self.block = block
         self.held_bytes = 0
         self.outcome: Batches | BucketError | None = None
-        self.arrived_ms = self.used_ms = 0
+        self.arrived_ms = 0
+        self.used_ms = 0
 
 
 class Downloads:
-    """One per broker."""
+    """Downloads blocks, and keeps them in memory for a while. One per broker."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
         self._downloads: OrderedDict[Block, _Download] = OrderedDict()  # the one that was used last is last
-        self._line = asyncio.Lock()
+        self._line = asyncio.Lock()  # downloads queue here for memory
         self.held_bytes = 0
 
     def get(self, block: Block, on_outcome: OnOutcome) -> Batches:
@@ -111,9 +112,8 @@ class Downloads:
         now_ms = self._clock.monotonic_ms()
         for download in tuple(self._downloads.values()):
             kept_ms = _UNUSED_MS_MAX if isinstance(download.outcome, Batches) else RETRY_MS
-            if download.outcome is not None and (
-                at_once or now_ms - max(download.arrived_ms, download.used_ms) > kept_ms
-            ):
+            unused_ms = now_ms - max(download.arrived_ms, download.used_ms)
+            if download.outcome is not None and (at_once or unused_ms > kept_ms):
                 self._forget(download)
 
     async def close(self) -> None:
@@ -141,23 +141,36 @@ class Downloads:
         on_outcome(block, download.outcome if isinstance(download.outcome, BucketError) else None)
 
     def _take_memory(self, download: _Download, *, is_awaited: bool) -> bool:
+        """Reserves memory for a download. Returns False if there is not enough."""
         size_bytes = max(download.block.size_bytes, _CHARGE_BYTES_MIN)
-        now_ms = self._clock.monotonic_ms()
-        # Blocks that were read to their end give way at half the limit, so that one reader does not use all of it.
         if self.held_bytes + size_bytes > BYTES_MAX // 2:
-            here = [(other, other.outcome) for other in self._downloads.values() if isinstance(other.outcome, Batches)]
-            spare = [(other, BYTES_MAX // 2) for other, batches in here if batches.is_drained]
-            if is_awaited:
-                unread = [other for other, batches in here if not batches.is_drained]
-                spare += [(other, BYTES_MAX) for other in unread if now_ms - other.arrived_ms >= _TURN_MS]
-            for other, bytes_max in spare:
-                if self.held_bytes + size_bytes > bytes_max:
-                    self._forget(other)
-            if self.held_bytes + size_bytes > BYTES_MAX and (self.held_bytes or not is_awaited):
-                return False
+            self._make_room(size_bytes, is_awaited=is_awaited)
+        if self.held_bytes + size_bytes > BYTES_MAX and (self.held_bytes or not is_awaited):
+            return False
         self.held_bytes += size_bytes
         download.held_bytes = size_bytes
         return True
+
+    def _make_room(self, size_bytes: int, *, is_awaited: bool) -> None:
+        """Forgets blocks that must give way to a new one, beginning with the least recently used."""
+        now_ms = self._clock.monotonic_ms()
+        drained = []
+        overdue = []
+        for download in self._downloads.values():
+            if not isinstance(download.outcome, Batches):
+                continue
+            if download.outcome.is_drained:
+                drained.append(download)
+            elif is_awaited and now_ms - download.arrived_ms >= _TURN_MS:
+                overdue.append(download)
+
+        # Blocks that were read to their end give way at half the limit, so that one reader does not use all of it.
+        for download in drained:
+            if self.held_bytes + size_bytes > BYTES_MAX // 2:
+                self._forget(download)
+        for download in overdue:
+            if self.held_bytes + size_bytes > BYTES_MAX:
+                self._forget(download)
 
     def _forget(self, download: _Download) -> None:
         del self._downloads[download.block]

@@ -66,14 +66,20 @@ class FolderStore:
 
     def _parents(self, key: str) -> tuple[str, ...]:
         """Returns the folders that hold an object, from the innermost to the store's own."""
-        return tuple(f"{self._folder}/{key}".rsplit("/", depth + 1)[0] for depth in range(key.count("/") + 1))
+        path = f"{self._folder}/{key}"
+        parents = []
+        for _ in key.split("/"):
+            path, _, _ = path.rpartition("/")
+            parents.append(path)
+        return tuple(parents)
 
     def _write(self, key: str, data: Buffer) -> None:
         files = self._files
         incoming = f"{self._folder}/.incoming"
         parents = self._parents(key)
         files.make_folder(incoming)
-        descriptor = files.open(draft := f"{incoming}/{os.urandom(8).hex()}", create=True)
+        draft = f"{incoming}/{os.urandom(8).hex()}"
+        descriptor = files.open(draft, create=True)
         try:
             self._remove_abandoned(incoming, draft)
             write_all(files, descriptor, data, 0)
@@ -95,7 +101,8 @@ class FolderStore:
         """Removes what crashed processes have left. The new draft tells the time of the disk's own clock."""
         now = self._files.status(draft)
         for name in self._files.list_folder(incoming):
-            status = self._files.status(path := f"{incoming}/{name}")
+            path = f"{incoming}/{name}"
+            status = self._files.status(path)
             if now and status and now.modified_ms - status.modified_ms > _ABANDONED_MS:
                 remove_if_present(self._files, path)
 
@@ -120,16 +127,22 @@ class FolderStore:
     def _entries(self, prefix: str) -> tuple[Listed, ...]:
         """Returns the objects of one folder, and its folders with a slash at their end."""
         files = self._files
-        folder = f"{self._folder}/{prefix}"[:-1]
+        folder = f"{self._folder}/{prefix}".removesuffix("/")
         try:
             names = files.list_folder(folder)
         except FileNotFoundError:
             return ()
-        # In this order, a folder that is removed meanwhile is not taken for an object.
-        keys = [prefix + name + "/" * files.is_folder(f"{folder}/{name}") for name in names if name[0] != "."]
-        return tuple(
-            Listed(key, status.size) for key in keys if (status := files.status(f"{self._folder}/{key}".rstrip("/")))
-        )
+        entries = []
+        for name in names:
+            if name.startswith("."):
+                continue
+            path = f"{folder}/{name}"
+            # In this order, a folder that is removed meanwhile is not taken for an object.
+            key = f"{prefix}{name}/" if files.is_folder(path) else prefix + name
+            status = files.status(path)
+            if status is not None:
+                entries.append(Listed(key, status.size))
+        return tuple(entries)
 
     def _remove(self, key: str) -> None:
         remove_if_present(self._files, f"{self._folder}/{key}")

@@ -10,7 +10,7 @@ import asyncio
 import logging
 from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import Final
 
@@ -37,7 +37,7 @@ _DAMAGED_MAX: Final = 100
 
 
 class History:
-    """One per replica. Its methods raise `Downloading` and `BucketError`."""
+    """Reads a partition's objects for one replica. Its methods raise `Downloading` and `BucketError`."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class History:
         downloads: Downloads,
         clock: Clock,
         wake: Callable[[], None],
-        recovery_offset: Callable[[], int] = int,
+        recovery_offset: Callable[[], int] = lambda: 0,
     ) -> None:
         """Creates a reader for a partition's records in the bucket.
 
@@ -88,6 +88,7 @@ class History:
         return self._list
 
     def object_list(self) -> ObjectList:
+        """Returns the current list, or begins to load it and raises `Downloading`."""
         if (listed := self.known_list) is not None:
             return listed
         if self.loading is None:
@@ -142,19 +143,19 @@ class History:
             downloaded = self._batches(block)
         finally:
             if offset in self._continued_at:  # otherwise the reader may only want a sample
-                ahead_bytes = 0
-                for next_block in islice(blocks, _AHEAD_BLOCKS_MAX):
-                    ahead_bytes += next_block.records_bytes
-                    if not self._downloads.read_ahead(next_block, self.note) or ahead_bytes >= _AHEAD_BYTES:
-                        break
+                self._read_ahead(blocks)
+
         positions = downloaded.positions
         first = bisect_right(downloaded.next_offsets, offset)
-        last = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + min_one_batch)
+        last = bisect_right(positions, positions[first] + max_bytes) - 1
+        if min_one_batch:
+            last = max(last, first + 1)
         last = min(last, bisect_right(downloaded.next_offsets, end_offset))
         if last <= first:
             return b"", []
         if positions[last] - positions[first] > max(max_bytes, large_bytes_max, USUAL_BATCH_BYTES_MAX):
             raise LargeBatchError
+
         next_offset = downloaded.next_offsets[last - 1]
         aborts = downloaded.aborts
         downloaded.is_drained = next_offset == block.end_offset
@@ -167,7 +168,16 @@ class History:
         ]
         records = downloaded.data[positions[first] : positions[last]]
         # A slice keeps its whole block in memory until a client has taken it, so a small one is copied.
-        return records if len(records) * _SLICES_MAX >= len(downloaded.data) else bytes(records), aborted
+        if len(records) * _SLICES_MAX < len(downloaded.data):
+            return bytes(records), aborted
+        return records, aborted
+
+    def _read_ahead(self, blocks: Iterator[Block]) -> None:
+        ahead_bytes = 0
+        for block in islice(blocks, _AHEAD_BLOCKS_MAX):
+            ahead_bytes += block.records_bytes
+            if not self._downloads.read_ahead(block, self.note) or ahead_bytes >= _AHEAD_BYTES:
+                break
 
     def _batches(self, block: Block) -> Batches:
         try:
@@ -207,28 +217,34 @@ class History:
 
     def max_timestamp(self, below: int, find_first: FindFirst) -> TimedOffset | None:
         """Searches like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
-        start, newest = self._record().start_offset, 0
+        start = self._record().start_offset
+        newest = 0
         for block in self._blocks(below):
             if block.base_offset > start:
                 newest = max(newest, block.max_timestamp)
             else:  # its newest record may be deleted, even if it begins at the start: that can be within a batch
                 downloaded = self._batches(block)
-                newest = max(downloaded.timestamps[bisect_right(downloaded.next_offsets, start) + 1 :], default=0)
+                first = bisect_right(downloaded.next_offsets, start)
+                newest = max(downloaded.timestamps[first + 1 :], default=0)
         record = None
         while newer := self.offset_for_timestamp(max(newest, 0), below, find_first):  # the start may be within a batch
             record = newer
-            newest = newer[0] + 1
+            timestamp_ms, _ = newer
+            newest = timestamp_ms + 1
         return record
 
-    def _blocks(self, below: int) -> takewhile[Block]:
+    def _blocks(self, below: int) -> Iterator[Block]:
         listed = self.object_list()
         if listed.record.end_offset < below:
             raise BucketError("some records are neither on the disk nor in the bucket; see klamm status")
         return takewhile(lambda block: block.base_offset < below, listed.blocks_from(listed.record.start_offset))
 
     def epoch_for_offset(self, offset: int) -> LeaderEpoch | None:
-        """Returns None if that would need a download."""
-        block = None if (listed := self.known_list) is None else next(listed.blocks_from(offset), None)
+        """Returns the leader epoch of an offset, or None if that would need a download."""
+        listed = self.known_list
+        if listed is None:
+            return None
+        block = next(listed.blocks_from(offset), None)
         return None if block is None else LeaderEpoch(block.leader_epoch)
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch, Offset] | None:

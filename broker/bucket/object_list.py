@@ -34,10 +34,11 @@ class ObjectList:
 
         :raises BucketError: the footers cannot be read. A list is never returned in part.
         """
-        objects = list(record.newest)
-        while not _is_complete(record, objects := _joined(known, objects)):
-            objects[:0] = await _read_earlier(store, objects)
-        if any(end_of(previous) != other.base_offset for previous, other in pairwise(objects)):
+        objects = _joined(known, list(record.newest))
+        while not _is_complete(record, objects):
+            earlier = await _read_earlier(store, objects)
+            objects = _joined(known, earlier + objects)
+        if any(end_of(previous) != entry.base_offset for previous, entry in pairwise(objects)):
             raise DamagedObjectError(f"the objects before {objects[-1].key} do not follow one another")
         return cls(record, objects)
 
@@ -90,6 +91,7 @@ def _joined(known: ObjectList | None, objects: list[RemoteObject]) -> list[Remot
 
 
 async def _read_earlier(store: Store, objects: list[RemoteObject]) -> list[RemoteObject]:
+    """Returns objects that precede these, from the first readable footer that names any."""
     failure: UnreadableObjectError = DamagedObjectError(f"no footer names the object before {objects[0].key}")
     for entry in islice(objects, _FOOTERS_TRIED):
         try:
@@ -97,6 +99,7 @@ async def _read_earlier(store: Store, objects: list[RemoteObject]) -> list[Remot
         except UnreadableObjectError as error:
             failure = error
             continue
-        if earlier := [entry for entry in footer.earlier if entry.base_offset < objects[0].base_offset]:
+        earlier = [named for named in footer.earlier if named.base_offset < objects[0].base_offset]
+        if earlier:
             return earlier
     raise failure

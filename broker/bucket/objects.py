@@ -32,7 +32,10 @@ BLOCKS_MAX: Final = 16
 EARLIER_MAX: Final = 256
 """How many earlier objects a footer names."""
 TRAILER: Final = struct.Struct(">II")
-_KEY: Final = re.compile(rf"[^/]+/{LOGS}([0-9a-f]{{32}})/(\d+)/(\d+)-(\d+)-(\d+)-[0-9a-f]+")
+_KEY: Final = re.compile(
+    rf"[^/]+/{LOGS}(?P<topic_id>[0-9a-f]{{32}})/(?P<partition>\d+)/"
+    r"(?P<base_offset>\d+)-(?P<end_offset>\d+)-(?P<generation>\d+)-[0-9a-f]+"
+)
 
 
 class Name(NamedTuple):
@@ -49,11 +52,15 @@ class Name(NamedTuple):
 
     @classmethod
     def of(cls, key: str) -> Name | None:
-        """Returns None if the key has another form."""
+        """Parses a key. Returns None if it has another form."""
         if (match := _KEY.fullmatch(key)) is None:
             return None
-        partition, *numbers = map(int, match.groups()[1:])
-        return cls(TopicIdPartition(TopicId(match[1]), partition), *numbers)
+        return cls(
+            partition=TopicIdPartition(TopicId(match["topic_id"]), int(match["partition"])),
+            base_offset=int(match["base_offset"]),
+            end_offset=int(match["end_offset"]),
+            generation=int(match["generation"]),
+        )
 
 
 def folder_of(prefix: str, partition: TopicIdPartition) -> str:
@@ -88,9 +95,16 @@ def blocks_of(entry: RemoteObject) -> Iterator[Block]:
     position = 0
     offset = entry.base_offset
     for block in entry.blocks:
-        sizes = block.records_bytes, block.size_bytes
         yield Block(
-            entry.key, position, offset, block.end_offset, *sizes, block.crc, block.max_timestamp, block.leader_epoch
+            key=entry.key,
+            position=position,
+            base_offset=offset,
+            end_offset=block.end_offset,
+            records_bytes=block.records_bytes,
+            size_bytes=block.size_bytes,
+            crc=block.crc,
+            max_timestamp=block.max_timestamp,
+            leader_epoch=block.leader_epoch,
         )
         position += block.size_bytes
         offset = block.end_offset
@@ -109,11 +123,14 @@ def decode_footer(key: str, data: Buffer) -> ObjectFooter:
 
     :raises DamagedObjectError: it fails its checksum.
     """
-    length, crc = TRAILER.unpack(bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0"))
+    trailer = bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0")  # the object may be cut short
+    length, crc = TRAILER.unpack(trailer)
     body = bytes(data[-TRAILER.size - length : -TRAILER.size])
-    if not 0 < len(body) == length or crc32c(body) != crc or (footer := ObjectFooter.FromString(body)).entry.key != key:
-        raise DamagedObjectError(f"the footer of {key} is damaged")
-    return footer
+    if body and len(body) == length and crc32c(body) == crc:
+        footer = ObjectFooter.FromString(body)
+        if footer.entry.key == key:
+            return footer
+    raise DamagedObjectError(f"the footer of {key} is damaged")
 
 
 class ObjectWriter:

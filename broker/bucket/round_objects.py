@@ -24,8 +24,9 @@ from .store import DamagedObjectError
 ROUNDS: Final = "rounds/"
 RESTORED_FROM: Final = f"{ROUNDS}restored-from-"
 OWNS: Final = f"{ROUNDS}owns-"
-_ROUND: Final = re.compile(rf"([^/]+)/{ROUNDS}round-(\d+)-(\d+)-(full|next)")
-_TAIL: Final = re.compile(rf"[^/]+/{ROUNDS}tail-(\d+)-[0-9a-f]+")
+_ROUND: Final = re.compile(rf"(?P<cluster_id>[^/]+)/{ROUNDS}round-(?P<number>\d+)-(?P<time_ms>\d+)-(?P<kind>full|next)")
+_TAIL: Final = re.compile(rf"[^/]+/{ROUNDS}tail-(?P<number>\d+)-[0-9a-f]+")
+_GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS
 
 Stored = TypeVar("Stored", Round, RestorePlan)
 
@@ -40,13 +41,18 @@ class RoundName(NamedTuple):
 
     @property
     def key(self) -> str:
-        return f"{self.cluster_id}/{ROUNDS}round-{self.number:020}-{self.time_ms}-{'full' if self.is_full else 'next'}"
+        kind = "full" if self.is_full else "next"
+        return f"{self.cluster_id}/{ROUNDS}round-{self.number:020}-{self.time_ms}-{kind}"
 
 
 def round_names(keys: Iterable[str]) -> list[RoundName]:
     """Returns the rounds among these keys. Those of one cluster are in order, oldest first."""
-    matches = filter(None, map(_ROUND.fullmatch, keys))
-    return sorted(RoundName(match[1], int(match[2]), int(match[3]), match[4] == "full") for match in matches)
+    names = []
+    for key in keys:
+        if match := _ROUND.fullmatch(key):
+            is_full = match["kind"] == "full"
+            names.append(RoundName(match["cluster_id"], int(match["number"]), int(match["time_ms"]), is_full))
+    return sorted(names)
 
 
 def tail_key(prefix: str, number: int, random_part: bytes) -> str:
@@ -55,7 +61,8 @@ def tail_key(prefix: str, number: int, random_part: bytes) -> str:
 
 def round_of_tail(key: str) -> int | None:
     """Returns the number of the round for which a tail was put, or None if the key is not that of a tail."""
-    return None if (match := _TAIL.fullmatch(key)) is None else int(match[1])
+    match = _TAIL.fullmatch(key)
+    return int(match["number"]) if match else None
 
 
 def named_clusters(keys: Iterable[str], cluster_id: str, kind: str) -> list[str]:
@@ -74,7 +81,7 @@ def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
     :raises DamagedObjectError: it is cut short, or fails its checksum.
     """
     try:
-        return kind.FromString(zlib.decompress(data, wbits=31))
+        return kind.FromString(zlib.decompress(data, wbits=_GZIP_FORMAT))
     except zlib.error:
         raise DamagedObjectError(f"{key} is damaged") from None
 

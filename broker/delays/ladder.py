@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...proto.delays import DELIVER_AFTER, LEVELS, find_deliver_after
 from ...proto.records.batch import MAGIC_V2, RecordBatchHeader, signed_batch
@@ -26,6 +26,8 @@ RETRY_FLAG: Final = 0x4000
 """A bit of a batch's attributes that Kafka does not use. All its records are copies of jobs (`retry_copy.py`)."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
 """Hashing a longer key would block the event loop."""
+_RECORD_START: Final = b"\0\0"
+"""No attributes, and a timestamp delta of 0."""
 
 
 def level_for(left_ms: int, level_count: int = LEVELS) -> int:
@@ -38,7 +40,17 @@ def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
 
     One that was stamped by a faster clock does not wait: it would block others.
     """
-    return max(0, appended_ms + WAITS_MS[min(level, LEVELS - 1)] - now_ms) if appended_ms <= now_ms else 0
+    if appended_ms > now_ms:
+        return 0
+    wait_ms = WAITS_MS[min(level, LEVELS - 1)]
+    return max(0, appended_ms + wait_ms - now_ms)
+
+
+class Destination(NamedTuple):
+    """Where a batch of moved records goes."""
+
+    partition: int  # of the topic, or the level of the ladder
+    flag: int  # `RETRY_FLAG` or 0
 
 
 class Step:
@@ -50,9 +62,8 @@ class Step:
         self._level_count = level_count
         self._partition_count = partition_count
         self._keyless_partition = keyless_partition % partition_count
-        # By partition of the topic or by level, and by the `RETRY_FLAG` of their batches.
-        self.due: Final[defaultdict[tuple[int, int], list[bytes]]] = defaultdict(list)
-        self.waiting: Final[defaultdict[tuple[int, int], list[bytes]]] = defaultdict(list)
+        self.due: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the topic
+        self.waiting: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the ladder
         self.size_bytes = 0
 
     def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, flag: int) -> None:
@@ -61,30 +72,48 @@ class Step:
         body = records[key_at:end]
         due_ms = max(0, int(digits or 0) - skipped_ms)
         if skipped_ms and digits:
-            body = records[key_at:digits_at] + b"%0*d" % (len(digits), due_ms) + records[digits_at + len(digits) : end]
+            new_digits = b"%0*d" % (len(digits), due_ms)  # equally long, so that the header's length stays right
+            body = records[key_at:digits_at] + new_digits + records[digits_at + len(digits) : end]
         self.size_bytes += end - start
         if due_ms > self._now_ms:
-            self.waiting[level_for(due_ms - self._now_ms, self._level_count), flag].append(body)
-        elif key is None:
-            self.due[self._keyless_partition, flag].append(body)
+            level = level_for(due_ms - self._now_ms, self._level_count)
+            self.waiting[Destination(level, flag)].append(body)
         else:
-            self.due[partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count), flag].append(body)
+            self.due[Destination(self._partition_for(key), flag)].append(body)
+
+    def _partition_for(self, key: bytes | None) -> int:
+        if key is None:
+            return self._keyless_partition
+        return partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count)
 
 
 def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes:
     """Encodes a record that is due at this time, whatever its headers have said before."""
-    kept = [*(header for header in headers if header[0] != DELIVER_AFTER), (DELIVER_AFTER, b"%d" % due_ms)]
+    kept = [(name, content) for name, content in headers if name != DELIVER_AFTER]
+    kept.append((DELIVER_AFTER, b"%d" % due_ms))
     encoded = b"".join(sized(name.encode()) + sized(content) for name, content in kept)
     return sized(key) + sized(value) + write_varint(len(kept)) + encoded
 
 
 def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0) -> bytes:
     """Returns an uncompressed batch without a producer, whose records all have this timestamp."""
-    records = b"".join(sized(b"\0\0" + write_varint(delta) + body) for delta, body in enumerate(bodies))
-    count = len(bodies)
-    return signed_batch(
-        RecordBatchHeader(0, 0, -1, MAGIC_V2, 0, flag, count - 1, now_ms, now_ms, -1, -1, -1, count), records
+    records = b"".join(sized(_RECORD_START + write_varint(delta) + body) for delta, body in enumerate(bodies))
+    header = RecordBatchHeader(
+        base_offset=0,
+        batch_length=0,  # `signed_batch` fills in the length and the CRC
+        partition_leader_epoch=-1,
+        magic=MAGIC_V2,
+        crc=0,
+        attributes=flag,
+        last_offset_delta=len(bodies) - 1,
+        base_timestamp=now_ms,
+        max_timestamp=now_ms,
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=-1,
+        record_count=len(bodies),
     )
+    return signed_batch(header, records)
 
 
 def sized(data: bytes | None) -> bytes:

@@ -66,7 +66,7 @@ class MoverHost:
 
 
 class Mover:
-    """`run` returns once `is_wanted` is false and the current step has ended."""
+    """Moves one partition's records. `run` returns once `is_wanted` is false and the current step has ended."""
 
     def __init__(self, host: MoverHost, topic: str, name: TopicIdPartition) -> None:
         self._host = host
@@ -164,23 +164,35 @@ class Mover:
                 await time_slice.pause()
         if last is not None:
             await self._finish(route, step, last.next_offset, last)
-        return 0 if outcome.stops_short and not wait_ms else min(max(wait_ms, PAUSE_MS), _SLEEP_MS_MAX)
+        if outcome.stops_short and not wait_ms:
+            return 0
+        return min(max(wait_ms, PAUSE_MS), _SLEEP_MS_MAX)
 
     def _new_step(self) -> Step:
         image = self._host.image()
-        target, ladder = (
-            len(image.topics[image.topic_names[topic]].partitions) for topic in route_of(image, self.topic)
+        route = route_of(image, self.topic)
+        target = image.topics[image.topic_names[route.target]]
+        ladder = image.topics[image.topic_names[route.ladder]]
+        return Step(
+            earliest_wall_ms(self._clock),
+            level_count=len(ladder.partitions),
+            partition_count=len(target.partitions),
+            keyless_partition=self._step_count,
         )
-        return Step(earliest_wall_ms(self._clock), ladder, target, self._step_count)
 
     async def _finish(self, route: Route, step: Step, end_offset: int, last: RecordBatchHeader) -> None:
         """Appends the step's records, and deletes them here. `last` is the batch in which they end."""
-        self._step_count += bool(step.due)
-        writes = [self._write(route, *to, bodies, is_due=True) for to, bodies in step.due.items()]
-        writes += [self._write(route, *to, bodies, is_due=False) for to, bodies in step.waiting.items()]
+        if step.due:
+            self._step_count += 1
+        writes = []
+        for (number, flag), bodies in step.due.items():
+            writes.append(self._write(route, number, flag, bodies, is_due=True))
+        for (level, flag), bodies in step.waiting.items():
+            writes.append(self._write(route, level, flag, bodies, is_due=False))
         for result in await asyncio.gather(*writes, return_exceptions=True):
             if result is not None:
                 raise result
+
         partition = ForwardedPartition(
             topic=self.topic, topic_id=self.name.topic_id.bytes, partition=self.name.partition
         )
@@ -201,17 +213,17 @@ class Mover:
                 return await self._append(route, number, flag, bodies, is_due=is_due)
             except KafkaError as error:
                 if error.error_code in _REFUSALS and len(bodies) > 1:
-                    await self._write(route, number, flag, bodies[: len(bodies) // 2], is_due=is_due)
-                    bodies = bodies[len(bodies) // 2 :]
+                    half = len(bodies) // 2
+                    await self._write(route, number, flag, bodies[:half], is_due=is_due)
+                    bodies = bodies[half:]
                 elif error.error_code in _REFUSALS and is_due:
                     self._refusal = f"The topic refuses some that are due, and they are tried again: {error}"
                     self._refusal_ends_ms = self._clock.monotonic_ms() + 2 * REFUSED_WAIT_MS
                     number = level_for(REFUSED_WAIT_MS)
                     is_due = False
                 else:
-                    await self._pause_or_raise(
-                        route, f"Writing to the {'topic' if is_due else 'ladder'} has failed: {error}"
-                    )
+                    destination = "topic" if is_due else "ladder"
+                    await self._pause_or_raise(route, f"Writing to the {destination} has failed: {error}")
 
     async def _append(self, route: Route, number: int, flag: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
         image = self._host.image()
@@ -223,9 +235,9 @@ class Mover:
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError
-        to = TopicIdPartition(topic.topic_id, number)
+        destination = TopicIdPartition(topic.topic_id, number)
         fitted = await compressed_to_fit(batch, bytes_max)
-        await self._host.forwarder.append(to, fitted, self._timeout_ms, flush=True)
+        await self._host.forwarder.append(destination, fitted, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:
         """Waits before the next attempt.
@@ -252,11 +264,12 @@ class Mover:
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:
     """Returns the wanted partition if it takes records now, or else another one that does."""
-    needed = image.topic_config(topic.name).effective_min_insync_replicas
-    working = [
-        partition.partition
-        for partition in topic.partitions
-        if partition.leader is not None
-        and len(partition.isr) >= needed(len(partition.replicas) - len(partition.adding_replicas))
-    ]
-    return wanted if wanted in working or not working else working[wanted % len(working)]
+    config = image.topic_config(topic.name)
+    working = []
+    for partition in topic.partitions:
+        replica_count = len(partition.replicas) - len(partition.adding_replicas)
+        if partition.leader is not None and len(partition.isr) >= config.effective_min_insync_replicas(replica_count):
+            working.append(partition.partition)
+    if wanted in working or not working:
+        return wanted
+    return working[wanted % len(working)]

@@ -26,7 +26,7 @@ _WAIT_MS: Final = 5_000
 
 
 class Movers(MoverHost):
-    """One per broker. Call `metadata_applied` for each new image, and `stop` at the end."""
+    """The movers of one broker. Call `metadata_applied` for each new image, and `stop` at the end."""
 
     def __init__(
         self, replicas: ReplicaManager, forwarder: Forwarder, clock: Clock, on_fatal: Callable[[Exception], None]
@@ -45,17 +45,21 @@ class Movers(MoverHost):
         return self._movers.values()
 
     def metadata_applied(self, image: MetadataImage) -> None:
-        before, self._applied = self._applied, image
+        """Starts and stops movers, so that they match the partitions that this broker leads."""
+        before = self._applied
+        self._applied = image
         if self._is_stopped or (image.topics is before.topics and image.configs is before.configs):
             return
         led = {
-            partition.topic_id_partition: (name, partition.leader_epoch > partition.first_leader_epoch)
+            partition.topic_id_partition: partition
             for name, topic in image.topics.items()
             if target_of(image, name) is not None
             for partition in topic.partitions
             if partition.leader == self.partitions.broker_id
         }
-        for key, (name, has_predecessor) in led.items():
+        for key, partition in led.items():
+            name = image.topic_names[partition.topic_id]
+            has_predecessor = partition.leader_epoch > partition.first_leader_epoch
             mover = self._movers.get(key) or self._start(name, key)
             if has_predecessor and not mover.is_wanted:
                 mover.begins_ms = self.clock.monotonic_ms() + int(HAND_OVER_MS * self.partitions.timeout_factor)
@@ -66,7 +70,8 @@ class Movers(MoverHost):
                 mover.wake()
 
     def _start(self, topic: str, key: TopicIdPartition) -> Mover:
-        mover = self._movers[key] = Mover(self, topic, key)
+        mover = Mover(self, topic, key)
+        self._movers[key] = mover
         self._tasks[mover] = asyncio.create_task(self._run(mover), name="mover")
         return mover
 
@@ -77,7 +82,8 @@ class Movers(MoverHost):
             logger.exception("mover_failed partition=%s-%d", mover.topic, mover.name.partition)
             self._on_fatal(error)
         finally:
-            del self._movers[mover.name], self._tasks[mover]
+            del self._movers[mover.name]
+            del self._tasks[mover]
 
     async def stop(self, *, finishes_steps: bool) -> None:
         """Stops all movers. Call it while this broker still leads, because a step that is cut short is repeated."""
@@ -96,7 +102,8 @@ class Movers(MoverHost):
         leading = self.partitions.leading(asked.topic, TopicId(bytes=asked.topic_id), asked.partition, None)
         if isinstance(leading, ErrorCode):
             raise error_for(leading)
-        log = leading[0].log
+        partition, _ = leading
+        log = partition.log
         is_here = end_offset <= log.log_end_offset
         if not is_here or log.epoch_cache.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
             end_offset = log.log_start_offset  # they are deleted already, or an unclean election has replaced them

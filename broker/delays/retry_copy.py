@@ -17,28 +17,34 @@ from ...proto.records_pb2 import Record
 from .ladder import body_of, sized
 
 COPIES_MAX: Final = 1_000
-"""Of one job. A delay costs no attempt, so a worker could otherwise fill a topic that it may only read."""
+"""How often one job may be copied.
+
+A delay costs no attempt, so a worker could otherwise fill a topic that it may only read.
+"""
 BYTES_MAX: Final = 4 * 1024 * 1024
-"""Of one copy. Decompressing more would block the event loop."""
+"""The largest size of one copy. Decompressing more would block the event loop."""
 _RECORDS_MAX: Final = 5_000
 """More than a step of a mover can have."""
 _COPIES = "__delay.copies"
 _GROUP = "__delay.group"
 _ATTEMPTS = "__delay.attempts"
-_END: Final = re.compile(rb"\x20__delay\.attempts.(\d{1,5})\x18deliverAfter.\d+\Z", re.DOTALL)
+_END: Final = re.compile(rb"\x20__delay\.attempts.(?P<attempts>\d{1,5})\x18deliverAfter.\d+\Z", re.DOTALL)
+"""The last two headers of a copy. Each name and each value follows one byte with its length."""
 _END_BYTES_MAX: Final = 64
 
 
 def retry_body(job: Record, group_id: str, attempts: int, due_ms: int) -> bytes | None:
-    """Encodes the copy. None if the job has been copied too often."""
+    """Encodes the copy. Returns None if the job has been copied too often."""
     headers = [(header.key, header.value if header.HasField("value") else None) for header in job.headers]
     digits = (dict(headers).get(_COPIES) or b"")[:9]
     copies = int(digits) + 1 if digits.isdigit() else 1
+    if copies > COPIES_MAX:
+        return None
     own = {_COPIES: b"%d" % copies, _GROUP: group_id.encode(), _ATTEMPTS: b"%d" % attempts}
     key = job.key if job.HasField("key") else None
     value = job.value if job.HasField("value") else None
-    kept = [header for header in headers if header[0] not in own]
-    return body_of(due_ms, key, value, [*kept, *own.items()]) if copies <= COPIES_MAX else None
+    kept = [(name, content) for name, content in headers if name not in own]
+    return body_of(due_ms, key, value, [*kept, *own.items()])
 
 
 def attempts_in(batch: Buffer, header: RecordBatchHeader, group_id: str) -> list[tuple[int, int | None]]:
@@ -51,7 +57,8 @@ def attempts_in(batch: Buffer, header: RecordBatchHeader, group_id: str) -> list
             match = _END.search(records, max(start, end - _END_BYTES_MAX), end)
             if match is not None and 0 <= delta <= header.last_offset_delta:
                 is_own = records.endswith(own, start, match.start())
-                copies.append((header.base_offset + delta, int(match[1]) if is_own else None))
+                attempts = int(match["attempts"]) if is_own else None
+                copies.append((header.base_offset + delta, attempts))
     except KafkaError:
         return []  # no mover has written it, so its records are ordinary jobs
     return copies

@@ -42,7 +42,10 @@ class ClientListingCalls:
     _listeners: Listeners | None  # None: the service has no ports, as in tests
 
     async def ListConnections(self, request: ListConnectionsRequest, context: Context) -> ListConnectionsResponse:
-        """Needs Describe on the cluster. If there are too many connections, it lists the most recently active ones."""
+        """Lists the connections of clients.
+
+        Needs Describe on the cluster. If there are too many connections, it lists the most recently active ones.
+        """
         if not self._parts.seen_by(context).rights.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         wanted = request.client_id_part[: NAME_LENGTH_MAX + 1].lower()
@@ -64,7 +67,10 @@ class ClientListingCalls:
         return [*self._listeners.kafka_connections(), *self._parts.callers.connections(peers)]
 
     async def ListClientWarnings(self, _: ListClientWarningsRequest, context: Context) -> ListClientWarningsResponse:
-        """Needs Describe on the cluster. Leaves out warnings with a topic or group that the client may not see."""
+        """Lists the warnings about clients.
+
+        Needs Describe on the cluster. Leaves out warnings with a topic or group that the client may not see.
+        """
         client = self._parts.seen_by(context).rights
         if not client.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)

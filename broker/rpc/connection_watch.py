@@ -49,13 +49,15 @@ _PAUSE_FACTOR: Final = 100
 CONNECTIONS_MAX: Final = 20_000
 _CHECK_SECONDS: Final = 0.1
 _CHECK_SECONDS_PER_FILE: Final = 50e-6
-"""Between two checks whether a look is urgent."""
+"""What each open file adds to the pause between two checks whether a look is urgent."""
 _CHECK_SECONDS_WHILE_GROWING: Final = 0.05
 _GROWTH_BYTES: Final = 16 * 1024 * 1024
 UNEXPLAINED_BYTES_MAX: Final = REQUEST_BYTES_MAX * 3 // 4
 _PING_BYTES_PER_SECOND: Final = 32
-_RECEIVED_BYTES: Final = (0x106, struct.Struct("88xQ")) if sys.platform == "darwin" else (11, struct.Struct("128xQ"))
-"""The socket options TCP_CONNECTION_INFO and TCP_INFO, with the place of the counter in them."""
+_TCP_INFO: Final = 0x106 if sys.platform == "darwin" else 11
+"""The socket option with a connection's counters: TCP_CONNECTION_INFO on macOS, and TCP_INFO on Linux."""
+_RECEIVED_BYTES: Final = struct.Struct("88xQ" if sys.platform == "darwin" else "128xQ")
+"""Reads the field `tcpi_rxbytes` (macOS) or `tcpi_bytes_received` (Linux) of that option."""
 _ANY_HOST: Final = ("0.0.0.0", "::")
 
 Address = tuple[str, int]
@@ -74,9 +76,13 @@ class _Connection:
     possible_bytes: int = 0  # without it
     refusal: str = ""  # why it must be closed
 
+    @property
+    def host(self) -> str:
+        return self.peer[0]
+
 
 class ConnectionWatch:
-    """For the gRPC ports of one broker. Lives on one event loop."""
+    """Watches the connections at the gRPC ports of one broker. It lives on one event loop."""
 
     def __init__(self, limits: GrpcLimits, memory: GrpcMemory, *, has_logins: bool) -> None:
         self._memory = memory
@@ -170,7 +176,8 @@ class ConnectionWatch:
     async def look(self, listener: frozenset[Address], now_s: float, resident_bytes: int = 0) -> None:
         """Closes the listener's connections that are too many, or too late. `now_s` is the event loop's time."""
         # A client that logs in during the search may have a connection that the search misses: it counts next time.
-        earlier, self._welcome = self._welcome, set()
+        earlier = self._welcome
+        self._welcome = set()
         known = tuple(self._memory.connections.values())
         expelled = dict(self._memory.expelled)
         try:
@@ -210,32 +217,43 @@ class ConnectionWatch:
         unexplained_bytes = resident_bytes - self._memory.counted_bytes - self._usual_bytes
         is_strict = unexplained_bytes > UNEXPLAINED_BYTES_MAX
         for socket_id, connection in self._sockets.items():
-            if connection is not None and not connection.refusal:
-                before, connection.received_bytes = connection.received_bytes, _received_bytes(connection, socket_id)
-                user = connection.peer[0]
-                change = connection.received_bytes - before
-                allowance = ping_bytes * (before > 0)
-                calls = 0
-                if (caller := callers.get(connection.peer)) is not None:
-                    user = caller.user
-                    calls = self._memory.calls.amount_of(caller)
-                    change -= caller.message_bytes
-                    allowance += caller.overhead_bytes
-                    caller.message_bytes = caller.overhead_bytes = 0
-                connection.likely_bytes = max(0, connection.likely_bytes + change - allowance)
-                connection.possible_bytes = max(
-                    connection.likely_bytes, connection.possible_bytes + change if calls else 0
-                )
-                if not connection.received_bytes:  # the kernel does not count
-                    connection.possible_bytes = calls * GRPC_MESSAGE_BYTES_MAX
-                self.arriving.set(connection, user, connection.possible_bytes if is_strict else connection.likely_bytes)
-                self.places.set(connection, user, 1)
+            if connection is None or connection.refusal:
+                continue
+            caller = callers.get(connection.peer)
+            self._estimate_held_bytes(connection, socket_id, caller, ping_bytes)
+            user = connection.host if caller is None else caller.user
+            self.arriving.set(connection, user, connection.possible_bytes if is_strict else connection.likely_bytes)
+            self.places.set(connection, user, 1)
         if self.arriving.is_exceeded:
             self._closed_s = now_s
         elif is_strict and now_s - self._closed_s > 2 * RETURN_SECONDS:  # the broker itself has grown
             self._usual_bytes += unexplained_bytes
         self.arriving.shed()
         self.places.shed()
+
+    def _estimate_held_bytes(
+        self, connection: _Connection, socket_id: SocketId, caller: GrpcConnection | None, ping_bytes: int
+    ) -> None:
+        """Updates how much gRPC likely holds of a connection's requests, and how much it possibly holds."""
+        before = connection.received_bytes
+        connection.received_bytes = _received_bytes(connection, socket_id)
+        change = connection.received_bytes - before
+        allowance = ping_bytes if before else 0
+        calls = 0
+        if caller is not None:
+            calls = self._memory.calls.amount_of(caller)
+            change -= caller.message_bytes
+            allowance += caller.overhead_bytes
+            caller.message_bytes = 0
+            caller.overhead_bytes = 0
+
+        connection.likely_bytes = max(0, connection.likely_bytes + change - allowance)
+        if not connection.received_bytes:  # the kernel does not count
+            connection.possible_bytes = calls * GRPC_MESSAGE_BYTES_MAX
+        elif calls:
+            connection.possible_bytes = max(connection.likely_bytes, connection.possible_bytes + change)
+        else:
+            connection.possible_bytes = connection.likely_bytes
 
     async def _find_sockets(self, listener: frozenset[Address], now_s: float) -> None:
         time_slice = TimeSlice()
@@ -268,14 +286,16 @@ class ConnectionWatch:
         connections = {
             socket_id: connection for socket_id, connection in self._sockets.items() if connection is not None
         }
+        unauthenticated: Counter[str] = Counter()
         for connection in connections.values():
-            connection.is_unauthenticated = connection.is_unauthenticated and connection.peer not in welcome
-        unauthenticated = Counter(
-            connection.peer[0] for connection in connections.values() if connection.is_unauthenticated
-        )
+            if connection.peer in welcome:
+                connection.is_unauthenticated = False
+            if connection.is_unauthenticated:
+                unauthenticated[connection.host] += 1
+
         kept: Counter[str] = Counter()
         for socket_id, connection in connections.items():
-            host = connection.peer[0]
+            host = connection.host
             per_ip_max = limits.per_ip_overrides.get(host, limits.connections_per_ip_max)
             if self._why_all_expelled:
                 reason = self._why_all_expelled
@@ -290,7 +310,8 @@ class ConnectionWatch:
             else:
                 kept[host] += 1
                 continue
-            unauthenticated[host] -= connection.is_unauthenticated
+            if connection.is_unauthenticated:
+                unauthenticated[host] -= 1
             yield socket_id, connection, reason
 
 
@@ -303,7 +324,9 @@ async def local_addresses(host: str, port: int) -> frozenset[Address]:
         resolved = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:  # gRPC has a resolver of its own
         return frozenset({(_ANY_HOST[0], port)})
-    hosts = {str(info[4][0]) for info in resolved} | ({"127.0.0.1", "::1"} if host == "localhost" else set())
+    hosts = {str(address[0]) for *_, address in resolved}
+    if host == "localhost":
+        hosts |= {"127.0.0.1", "::1"}
     return frozenset(_normal((address, port)) for address in hosts)
 
 
@@ -321,7 +344,7 @@ def _resident_bytes() -> int:
     :raises OSError: no file descriptor is left
     """
     if sys.platform == "linux":
-        resident, shared = Path("/proc/self/statm").read_bytes().split()[1:3]
+        _size, resident, shared, *_ = Path("/proc/self/statm").read_bytes().split()
         return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
     import psutil  # imported here, because it would slow down the start of every node
 
@@ -331,11 +354,12 @@ def _resident_bytes() -> int:
 def _received_bytes(connection: _Connection, socket_id: SocketId) -> int:
     """Returns how many bytes the socket has received.
 
-    The last known number if it is gone, or if the kernel does not tell.
+    It returns the last known number if the socket is gone, or if the kernel does not tell.
     """
-    option, layout = _RECEIVED_BYTES
     with suppress(OSError, struct.error), _copy(connection.descriptor, socket_id) as handle:
-        return int(layout.unpack(handle.getsockopt(socket.IPPROTO_TCP, option, layout.size))[0])
+        info = handle.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _RECEIVED_BYTES.size)
+        (received_bytes,) = _RECEIVED_BYTES.unpack(info)
+        return int(received_bytes)
     return connection.received_bytes
 
 

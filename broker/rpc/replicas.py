@@ -111,7 +111,10 @@ class ReplicaCalls(AdminCalls):
         return response
 
     async def DigestReplica(self, request: DigestReplicaRequest, context: Context) -> DigestReplicaResponse:
-        """Needs Read on the topic, because records can be guessed from digests. It counts as a fetch for quotas."""
+        """Returns digests of a replica.
+
+        Needs Read on the topic, because records can be guessed from digests. It counts as a fetch for quotas.
+        """
         client = self._parts.seen_by(context)
         if not client.allows(Operation.READ, ResourceType.TOPIC, request.topic):
             return DigestReplicaResponse(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)
@@ -124,7 +127,7 @@ class ReplicaCalls(AdminCalls):
         return response
 
     async def GiveUpDamaged(self, request: GiveUpDamagedRequest, context: Context) -> GiveUpDamagedResponse:
-        """Needs Delete on the topic, like DeleteRecords."""
+        """Gives up damaged records. Needs Delete on the topic, like DeleteRecords."""
         client = self._parts.seen_by(context)
         if not client.allows(Operation.DELETE, ResourceType.TOPIC, request.topic):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED

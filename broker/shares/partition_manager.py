@@ -104,7 +104,7 @@ class SharePartitionManager:
             led.changed()
 
     def metadata_applied(self, _: MetadataImage) -> None:
-        """Leaders and settings may have changed."""
+        """Refreshes all partitions and members, because leaders and settings may have changed."""
         for led in tuple(self._led.values()):
             led.refresh()
         for member in tuple(self._members.values()):

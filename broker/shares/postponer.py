@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...cluster.confirmed_clock import majority_wall_ms
 from ...cluster.delay_topics import retry_ladder
@@ -35,8 +35,15 @@ _FRAME_BYTES: Final = 100
 """More than the header of a batch and the beginning of its only record."""
 
 
+class _Retry(NamedTuple):
+    """What the copy of a job must carry."""
+
+    attempts: int
+    due_ms: int  # wall time
+
+
 class Postponer:
-    """Call `start` after each change of the share partition."""
+    """Copies postponed jobs in the background. Call `start` after each change of the share partition."""
 
     def __init__(
         self,
@@ -55,7 +62,7 @@ class Postponer:
         self._on_problem = on_problem
         self._timeout_ms = int(_TIMEOUT_MS * context.timeout_factor)
         self.task: asyncio.Task[None] | None = None
-        # The acknowledgements that wait for the next round, with the offsets for which they name a delay.
+        # The acknowledgements that wait for the next attempt, with the offsets for which they name a delay.
         self.waiting: list[tuple[asyncio.Future[ErrorCode], list[int]]] = []
         self.problem = ""
 
@@ -67,7 +74,8 @@ class Postponer:
     async def _run(self) -> None:
         try:
             while (core := self._state.core) is not None and (core.postponed or self.waiting):
-                waiting, self.waiting = self.waiting, []
+                waiting = self.waiting
+                self.waiting = []
                 errors: dict[int, ErrorCode] = {}
                 self._show(await self._copy_all(core, errors))
                 for future, offsets in waiting:
@@ -85,26 +93,29 @@ class Postponer:
         Notes an error for each offset that is not copied, and returns why some must be tried again.
         """
         clock = self._context.clock
-        levels = defaultdict[int, dict[int, tuple[int, int]]](dict)
-        now_ms, wall_ms = clock.monotonic_ms(), majority_wall_ms(clock) + 1  # both are rounded down
+        levels: defaultdict[int, dict[int, _Retry]] = defaultdict(dict)  # by level, and then by offset
+        now_ms = clock.monotonic_ms()
+        wall_ms = majority_wall_ms(clock) + 1  # both clocks are rounded down, and no job may be early
         for first, last, status in tuple(core.postponed):
-            if (left_ms := status.due_ms - now_ms) <= 0:
+            left_ms = status.due_ms - now_ms
+            if left_ms <= 0:
                 core.end_postponing(first, last, is_copied=False)
             else:
-                job = status.delivery_count, wall_ms + left_ms
-                levels[level_for(left_ms)].update(dict.fromkeys(range(first, last + 1), job))
-        return max(await asyncio.gather(*(self._copy(core, *level, errors) for level in levels.items())), default="")
+                retry = _Retry(status.delivery_count, wall_ms + left_ms)
+                levels[level_for(left_ms)].update(dict.fromkeys(range(first, last + 1), retry))
+        problems = await asyncio.gather(*(self._copy(core, level, jobs, errors) for level, jobs in levels.items()))
+        return max(problems, default="")  # any one that is not empty
 
     async def _copy(
-        self, core: SharePartition, level: int, jobs: dict[int, tuple[int, int]], errors: dict[int, ErrorCode]
+        self, core: SharePartition, level: int, jobs: dict[int, _Retry], errors: dict[int, ErrorCode]
     ) -> str:
-        """Copies jobs into one level of the ladder.
+        """Copies jobs into one level of the ladder. Returns why that has failed, or "".
 
         `jobs` has the attempts and the due time for each offset, ascending.
         """
         context = self._context
         partition = self._partition
-        image = self._context.image()
+        image = context.image()
         ladder = retry_ladder(image, partition.topic)
         config = image.topic_config(partition.topic)
         bytes_max = min(config.batch_bytes_max, config.max_decompressed_message_bytes, BYTES_MAX)

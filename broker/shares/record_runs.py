@@ -138,7 +138,10 @@ class RecordRuns:
         self.end_offset = min(self.end_offset, end_offset)
 
     def snapshot(self) -> Snapshot:
-        """Locks end with the leadership, so an acquired record is stored as it was before this delivery."""
+        """Returns the state that must be stored.
+
+        Locks end with the leadership, so an acquired record is stored as it was before this delivery.
+        """
         ranges: list[list[Any]] = []
         latest: list[Any] = [-2, -2, None, 0]
         available = RecordState.AVAILABLE

@@ -73,7 +73,10 @@ class ShareReader:
         self._cut.discard(self)
 
     def read(self, offset: int, record_count: int, max_bytes: int, *, min_one_batch: bool) -> Read | ErrorCode | None:
-        """Batches with about this many records from `offset` on. None if there is nothing now, or nothing that fits."""
+        """Reads batches with about this many records from `offset` on.
+
+        Returns None if there is nothing now, or nothing that fits.
+        """
         kept = self._cut.get(self)
         if kept is not None and kept.header.base_offset <= offset <= kept.header.last_offset:
             fits = min_one_batch or len(kept.batch) <= max_bytes

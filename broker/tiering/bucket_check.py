@@ -31,14 +31,17 @@ T = TypeVar("T")
 _INTERVAL_S: Final = 4
 _ANSWER_S_MAX: Final = 5
 _FAILURES_MAX: Final = 3
-"""In a row. Single calls fail now and then in every store."""
+"""This many checks must fail in a row, because single calls fail now and then in every store."""
 _TIDY_AFTER: Final = 30
-"""Checks after the last probe, whose put may have landed late."""
+"""Probes are deleted again this many checks after the last one, whose put may have landed late."""
 _CONTENT: Final = b"Klamm's brokers recognize their bucket by this object. Do not delete it.\n"
 
 
 class BucketCheck:
-    """One per broker. From its creation on, the bucket takes no put or delete until it is known to be the cluster's."""
+    """Checks one broker's bucket.
+
+    From its creation on, the bucket takes no put or delete until it is known to be the cluster's.
+    """
 
     def __init__(
         self,
@@ -81,7 +84,8 @@ class BucketCheck:
 
     async def _check(self) -> None:
         bucket = self._bucket
-        if not (marker := self._metadata.image.bucket_marker).startswith(bucket.prefix):
+        marker = self._metadata.image.bucket_marker
+        if not marker.startswith(bucket.prefix):
             bucket.marker = marker
             if marker:
                 await self._step("read", bucket.read_marker())
@@ -90,6 +94,7 @@ class BucketCheck:
         await self._step("read", bucket.read_marker())
         bucket.refusal = ""
         bucket.was_checked.set()
+
         errors = sum(bucket.counts["errors", operation] for operation in ("put", "list", "delete"))
         if errors != self._probed_errors:
             if self._checks < 0:  # probes must not pile up in a bucket that refuses to delete them

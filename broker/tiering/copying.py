@@ -28,9 +28,10 @@ async def fill_object(
     :raises KafkaError: the log cannot be read there.
     """
     offset = writer.end_offset
-    epoch = -1
-    newest = -1
-    if (segment := log.segments.containing(first_batch_offset(log, Offset(offset)))) is not log.segments.active:
+    epoch = -1  # of the open block
+    newest = -1  # its largest timestamp
+    segment = log.segments.containing(first_batch_offset(log, Offset(offset)))
+    if segment is not log.segments.active:
         end_offset = min(end_offset, log.segments.end_of(segment))
 
     def read_again(position: int, size: int) -> bytes:

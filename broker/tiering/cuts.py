@@ -19,7 +19,7 @@ import asyncio
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
@@ -61,8 +61,16 @@ class _Cut:
     ends: dict[PartitionKey, int] = field(default_factory=dict)
 
 
+class _TailRange(NamedTuple):
+    """The offsets of a partition that the new tail must have."""
+
+    partition: Partition
+    start_offset: int
+    end_offset: int
+
+
 class Cuts:
-    """One per broker. It takes part in the attempt that has begun last."""
+    """Carries out one broker's steps in the attempt at a round that has begun last."""
 
     def __init__(
         self,
@@ -88,7 +96,8 @@ class Cuts:
         hold = self._transactions.hold
         if step == RoundRequest.PREPARE:
             return await self._prepare(request)
-        if request.cut_id != (cut := self._cut).cut_id:
+        cut = self._cut
+        if request.cut_id != cut.cut_id:
             raise RoundError("another round has begun")
         if step == RoundRequest.HOLD:
             await self._hold(request.hold_ms)
@@ -118,9 +127,8 @@ class Cuts:
         if not await self._metadata.wait_for(request.round, wait_ms):
             raise RoundError("its metadata are behind")
         ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
-        for transaction, state in [
-            (transaction, transaction.metadata) for transaction in self._transactions.committing()
-        ]:
+        committing = [(transaction, transaction.metadata) for transaction in self._transactions.committing()]
+        for transaction, state in committing:
             while transaction.is_committing and transaction.metadata is state:
                 if self._partitions.clock.monotonic_ms() > ends_ms:
                     raise RoundError(f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers")
@@ -128,9 +136,8 @@ class Cuts:
         offsets_sum = 0
         for partition in self._led():
             assert partition.leader is not None
-            if (
-                partition.high_watermark < partition.leader.state.leader_epoch_start_offset
-            ):  # more may be committed (KIP-207)
+            # More may be committed than the high watermark of a new leader says (KIP-207).
+            if partition.high_watermark < partition.leader.state.leader_epoch_start_offset:
                 raise RoundError(f"the new leader of {partition} waits for its replicas")
             offsets_sum += partition.start_offset + partition.high_watermark
         return RoundResponse(offsets_sum=offsets_sum % 2**64)
@@ -149,21 +156,30 @@ class Cuts:
     # --- the tail --------------------------------------------------------------------------------------------
 
     async def _put_tail(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
-        response = RoundResponse(offsets_sum=(sum(cut.starts.values()) + sum(cut.ends.values())) % 2**64)
-        wanted = list[tuple[Partition, int, int]]()
+        offsets_sum = sum(cut.starts.values()) + sum(cut.ends.values())
+        response = RoundResponse(offsets_sum=offsets_sum % 2**64)
+        wanted: list[_TailRange] = []
         time_slice = TimeSlice()
         for task in request.tasks:
             key = task.before.topic_id, task.before.partition
-            if (partition := self._partitions.by_key.get(key)) is None or key not in cut.starts or key not in cut.ends:
+            partition = self._partitions.by_key.get(key)
+            if partition is None or key not in cut.starts or key not in cut.ends:
                 raise RoundError("it has no log for a partition that it should lead")
             entry = response.partitions.add(
-                topic_id=key[0], partition=key[1], start_offset=cut.starts[key], end_offset=cut.ends[key]
+                topic_id=task.before.topic_id,
+                partition=task.before.partition,
+                start_offset=cut.starts[key],
+                end_offset=cut.ends[key],
             )
-            if (offset := _plan(partition, task, entry, request.round)) < entry.end_offset:
-                wanted.append((partition, offset, entry.end_offset))
+            offset = _plan(partition, task, entry, request.round)
+            if offset < entry.end_offset:
+                wanted.append(_TailRange(partition, offset, entry.end_offset))
             await time_slice.pause()
-        if behind := [partition for partition, offset, _ in wanted if self._is_far_behind(partition, offset)]:
+
+        behind = [partition for partition, offset, _ in wanted if self._is_far_behind(partition, offset)]
+        if behind:
             raise RoundError(f"{behind[0]} waits for the upload of its older records")
+
         tail = Tail()
         size_bytes = 0
         for partition, offset, end_offset in wanted:
@@ -204,7 +220,7 @@ class Cuts:
 
 
 async def put_checked(bucket: Bucket, key: str, data: bytes) -> None:
-    """Reads the object back, because some servers store what was damaged on its way."""
+    """Puts an object and reads it back, because some servers store what was damaged on its way."""
     await bucket.put(key, data)
     if bytes(await bucket.get(key)) != data:
         raise BucketError(f"{key} was not stored as it was sent")
@@ -249,7 +265,7 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 def _read_piece(partition: Partition, offset: int, end_offset: int, removed_below: int) -> Tail.Piece:
     """Reads the next piece of a tail. `removed_below` is the log's value when the first piece was read."""
     log = partition.log
-    state = partition.log.state
+    state = log.state
     if partition.leader is None or log.closed or log.log_end_offset < end_offset:
         raise RoundError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.

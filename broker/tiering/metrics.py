@@ -54,12 +54,14 @@ def bucket_families(tiering: Tiering) -> Iterator[Family]:
             is_copied = not partition.config.remote_log_copy_disable
             lags[partition.topic] += uploader.backlog_bytes if is_copied else 0
             sizes[partition.topic] += partition.remote.size_bytes
-    for name, documentation, by_topic in (
-        ("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags),
-        ("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes),
-    ):
-        samples = (Sample(count, label("topic", topic)) for topic, count in by_topic.items())
-        yield gauge(_PREFIX + name, documentation, Sample(by_topic.total()), *samples)
+    yield _by_topic("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags)
+    yield _by_topic("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes)
     yield gauge("klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.held_bytes)
     if (age_ms := _restorable_age_ms(tiering)) >= 0:
         yield gauge("klamm_bucket_restorable_age_seconds", "What a restore from the bucket would lose.", age_ms / 1000)
+
+
+def _by_topic(name: str, documentation: str, counts: Counter[str]) -> Family:
+    """Returns a gauge with the total, and a sample for each topic."""
+    samples = [Sample(count, label("topic", topic)) for topic, count in counts.items()]
+    return gauge(_PREFIX + name, documentation, Sample(counts.total()), *samples)

@@ -45,34 +45,43 @@ class RestoredPartition:
         self.entry = entry
         self.record = record
         self.logs = logs
-        start = record.end_offset if record.is_tiered else entry.start_offset
-        self.start_offset = Offset(entry.end_offset if entry.is_left_out and not record.is_tiered else start)
+        if record.is_tiered:
+            self.start_offset = Offset(record.end_offset)
+        elif entry.is_left_out:
+            self.start_offset = Offset(entry.end_offset)
+        else:
+            self.start_offset = Offset(entry.start_offset)
         self.complete_below: int = self.start_offset  # compaction may have removed the last records before it
         self.aborted_count = 0
 
     async def begin(self, store: Store) -> None:
-        for log in self.logs if self.start_offset else ():
-            log.state.explain(self.start_offset, log.log_start_offset)
-            log.truncate_fully_and_start_at(self.start_offset)
+        """Moves the empty logs to their start, and gives those of a tiered partition its producers."""
+        if self.start_offset:
+            for log in self.logs:
+                log.state.explain(self.start_offset, log.log_start_offset)
+                log.truncate_fully_and_start_at(self.start_offset)
         if self.record.is_tiered and self.record.newest:
             try:
-                producers = (await read_footer(store, self.record.newest[-1])).producers
+                footer = await read_footer(store, self.record.newest[-1])
             except UnreadableObjectError:  # only retries of old producers need it, and the brokers report the damage
                 return
             for log in self.logs:
-                log.take_producers(producers)
+                log.take_producers(footer.producers)
 
     async def blocks(self, store: Store) -> list[Block]:
+        """Returns the blocks that the logs need before the tails."""
         if self.entry.is_left_out or self.entry.tails_offset <= self.start_offset:
             return []
-        return list((await ObjectList.load(store, self.record)).blocks_from(self.start_offset))
+        listed = await ObjectList.load(store, self.record)
+        return list(listed.blocks_from(self.start_offset))
 
     def append(self, base_offset: int, end_offset: int, data: bytes, now_ms: int) -> None:
         """Appends what is new of these batches, which are all that were between the offsets."""
         if base_offset > self.complete_below:
             raise self._incomplete()
         if end_offset > self.complete_below:
-            first = next((at for at, header in batches(data) if header.next_offset > self.complete_below), len(data))
+            new_positions = (position for position, header in batches(data) if header.next_offset > self.complete_below)
+            first = next(new_positions, len(data))
             for log in self.logs:
                 log.append_as_follower(memoryview(data)[first:], now_ms=now_ms, gaps=True)
             self.complete_below = end_offset
@@ -88,8 +97,8 @@ class RestoredPartition:
                 empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), epoch)
                 log.append_as_follower(empty, now_ms=now_ms, gaps=True)
             log.advance_log_start_to(self.start_offset)
-            writing = [ProducerId(producer_id) for producer_id in log.producer_states]
-            writing = [producer_id for producer_id in writing if log.open_transaction(producer_id) is not None]
+            producer_ids = [ProducerId(producer_id) for producer_id in log.producer_states]
+            writing = [producer_id for producer_id in producer_ids if log.open_transaction(producer_id) is not None]
             for producer_id in writing:
                 marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
                 log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
@@ -124,26 +133,28 @@ async def write_logs(
 
     async def get_block(partition: RestoredPartition, block: Block) -> tuple[RestoredPartition, Block, bytes]:
         with partition.named_in_errors():
-            block.check(data := await store.get(block.key, block.position, block.position + block.size_bytes))
+            data = await store.get(block.key, block.position, block.position + block.size_bytes)
+            block.check(data)
         return partition, block, bytes(data[: block.records_bytes])
 
     async def get_tail(tail: RoundTail) -> tuple[int, Tail]:
         return tail.round, decode_tail(tail, await store.get(tail.key))
 
-    blocks = [
-        block
-        async for own_blocks in _in_order(partial(begin, partition) for partition in partitions.values())
-        for block in own_blocks
-    ]
-    async with aclosing(_in_order(partial(get_block, *block) for block in blocks)) as downloads:
+    blocks: list[tuple[RestoredPartition, Block]] = []
+    async for own_blocks in _in_order(partial(begin, partition) for partition in partitions.values()):
+        blocks += own_blocks
+
+    async with aclosing(_in_order(partial(get_block, partition, block) for partition, block in blocks)) as downloads:
         async for partition, block, data in downloads:
             partition.append(block.base_offset, block.end_offset, data, state.time_ms)
+
     async with aclosing(_in_order(partial(get_tail, tail) for tail in state.tails)) as tails:
         async for number, tail in tails:
             for piece in tail.pieces:
                 wanted = partitions.get((piece.topic_id, piece.partition))
                 if wanted is not None and 0 < wanted.entry.first_round <= number:
                     wanted.append(piece.base_offset, piece.end_offset, piece.records, state.time_ms)
+
     for partition in partitions.values():
         partition.finish(leader_epoch, state.time_ms)
 
@@ -167,17 +178,26 @@ def _fence_producers(log: PartitionLog, leader_epoch: LeaderEpoch, now_ms: int) 
 
     A coordinator must not repeat the markers of a decided transaction: they could commit a part of the next one.
     """
-    replay = TransactionReplay(str(log.topic_partition))
-    offset = log.log_start_offset
-    while data := log.read(offset, max_bytes=1 << 20, end_offset=log.log_end_offset):
-        for position, header in batches(data):
-            batch = data[position : position + header.size_bytes]
-            for records in decode_batch(batch, header, offset) if header.record_count else ():
-                for record in records if isinstance(records, list) else ():
-                    replay.replay(record)
-            offset = Offset(header.next_offset)
-    deque(replay.finish(), maxlen=0)
+    replay = _replay_transactions(log)
     for transactional_id, old in replay.found.items():
         new = TransactionMetadata(old.current.producer_id, _FENCING_EPOCH, old.timeout_ms, updated_ms=now_ms)
         fenced = bytearray(encode_batch([transaction_record(transactional_id, new)], now_ms))
         log.append_as_leader(fenced, leader_epoch=leader_epoch, now_ms=now_ms)
+
+
+def _replay_transactions(log: PartitionLog) -> TransactionReplay:
+    """Reads a partition of __transaction_state to its end."""
+    replay = TransactionReplay(str(log.topic_partition))
+    offset = log.log_start_offset
+    while data := log.read(offset, max_bytes=1 << 20, end_offset=log.log_end_offset):
+        for position, header in batches(data):
+            if header.record_count:
+                batch = data[position : position + header.size_bytes]
+                for records in decode_batch(batch, header, offset):
+                    if isinstance(records, list):
+                        for record in records:
+                            replay.replay(record)
+            offset = Offset(header.next_offset)
+    for _ in replay.finish():
+        pass  # a restore needs no pauses between the steps
+    return replay

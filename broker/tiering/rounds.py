@@ -68,7 +68,7 @@ class LastRound(NamedTuple):
 
 
 class Rounds:
-    """One per broker that has a bucket. Call `run` in the background, and `report` every now and then."""
+    """Makes rounds while this broker is in charge. Call `run` in the background, and `report` every now and then."""
 
     def __init__(
         self,
@@ -118,7 +118,8 @@ class Rounds:
                     retry_ms = _RETRY_MS
                     pause_ms = began_ms + self._config.backup_interval_ms - self._clock.monotonic_ms()
                 except KafkaError:
-                    pause_ms, retry_ms = retry_ms, min(2 * retry_ms, _RETRY_MS_MAX)
+                    pause_ms = retry_ms
+                    retry_ms = min(2 * retry_ms, _RETRY_MS_MAX)
             await asyncio.sleep(pause_ms / 1000)
 
     async def close(self) -> None:
@@ -186,25 +187,24 @@ class Rounds:
             self._error = ""
 
     async def _make(self, image: MetadataImage) -> int:
-        """Returns the wall time up to which the bucket has everything."""
+        """Makes a round if one is needed. Returns the wall time up to which the bucket has everything."""
         leaders = _leaders(image)
         now_ms = self._clock.wall_ms()
         last = self.last if image.round_number == self._claimed else None
-        is_full = last is None or (
-            not 0 <= now_ms - last.full_ms < min(FULL_EVERY_MS, self._config.backup_retention_ms)
-            and self._clock.monotonic_ms() >= self._full_from_ms
-        )
+        is_full = last is None or self._is_full_due(last, now_ms)
         hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
         request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
         prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
         # An idle cluster ends with a full round, because only those are kept.
-        is_unchanged = last is not None and last.offsets_sum == _sum(prepared) and _is_same(last.image, image)
+        is_unchanged = last is not None and last.offsets_sum == _offsets_sum(prepared) and _is_same(last.image, image)
         if last is not None and is_unchanged and (last.name.is_full or not is_full):
             return now_ms
+
         now_ms = await self._cut(leaders, request)
         await self._claim(image)
         if _epochs(self._metadata.image) != _epochs(image):
             raise RoundError("partitions or their leaders have changed during the round")
+
         before = Round() if last is None or is_full else last.state
         with suppress(BucketError):  # the backup matters more
             await self._delete_abandoned_tails()
@@ -215,18 +215,25 @@ class Rounds:
             if is_full:  # it may need more than tails can hold, for example behind a transaction that stays open
                 self._full_from_ms = self._clock.monotonic_ms() + _FULL_AGAIN_ROUNDS * self._config.backup_interval_ms
             raise
+
         defaults = self._partitions.topic_defaults
         state = Round(number=image.end_offset, time_ms=now_ms, tails=before.tails, topic_defaults=defaults)
         for response in responses:
             state.partitions.extend(response.partitions)
             state.tails.extend(response.tails)
-        name = RoundName(self._bucket.prefix[:-1], state.number, now_ms, is_full)
+        name = RoundName(self._bucket.prefix.removesuffix("/"), state.number, now_ms, is_full)
         await self._put(name, state, image)
-        self.last = LastRound(name, image, state, now_ms if last is None or is_full else last.full_ms, _sum(responses))
+        full_ms = now_ms if last is None or is_full else last.full_ms
+        self.last = LastRound(name, image, state, full_ms, _offsets_sum(responses))
         return now_ms
 
+    def _is_full_due(self, last: LastRound, now_ms: int) -> bool:
+        interval_ms = min(FULL_EVERY_MS, self._config.backup_retention_ms)
+        is_recent = 0 <= now_ms - last.full_ms < interval_ms
+        return not is_recent and self._clock.monotonic_ms() >= self._full_from_ms
+
     async def _cut(self, leaders: Iterable[BrokerId], request: RoundRequest) -> int:
-        """Returns its wall time."""
+        """Takes one cut across all leaders, and returns its wall time."""
         self._hold_ms = min(2 * self._hold_ms, _HOLD_MS_MAX)
         await self._ask_all(leaders, request, RoundRequest.HOLD)
         now_ms = self._clock.wall_ms()
@@ -237,7 +244,7 @@ class Rounds:
         return now_ms
 
     async def _claim(self, image: MetadataImage) -> None:
-        """Returns once this broker's metadata are newer than the cut."""
+        """Claims the round's number. Returns once this broker's metadata are newer than the cut."""
         claim = ClaimRoundCommand(
             broker_id=self._partitions.broker_id,
             broker_epoch=self._broker_epoch(),
@@ -259,7 +266,8 @@ class Rounds:
         While one broker keeps failing, the others put their tails again and again, and no sweep runs.
         """
         if self._abandoned:
-            for key in [key async for key, _ in self._bucket.list(self._bucket.prefix + ROUNDS)]:
+            keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)]
+            for key in keys:
                 if round_of_tail(key) in self._abandoned:
                     await self._bucket.delete(key)
             self._abandoned.clear()
@@ -273,10 +281,11 @@ class Rounds:
         time_slice = TimeSlice()
         for _, partition in image.partitions():
             assert partition.leader is not None
-            key = (partition.topic_id.bytes, partition.partition)
+            topic_id = partition.topic_id.bytes
+            entry = entries.get((topic_id, partition.partition))
             record = image.remote_log(partition.topic_id_partition)
             requests[partition.leader].tasks.add(
-                before=entries.get(key) or RoundPartition(topic_id=key[0], partition=key[1]),
+                before=entry or RoundPartition(topic_id=topic_id, partition=partition.partition),
                 objects_start=record.start_offset,
                 objects_end=record.end_offset,
                 objects_epoch=record.newest[-1].blocks[-1].leader_epoch if record.newest else -1,
@@ -311,11 +320,17 @@ class Rounds:
 
         A broker that is paused is not waited for once it is fenced: other brokers lead its partitions then.
         """
-        tasks = [asyncio.create_task(self._ask(*request, timeout_ms)) for request in requests.items()]
+        tasks = [
+            asyncio.create_task(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()
+        ]
         try:
-            while tasks and (await asyncio.wait(tasks, timeout=1))[1]:
+            while tasks:
+                _, pending = await asyncio.wait(tasks, timeout=1)
+                if not pending:
+                    break
                 for broker_id in requests:
-                    if (broker := self._metadata.image.brokers.get(broker_id)) is None or broker.fenced:
+                    broker = self._metadata.image.brokers.get(broker_id)
+                    if broker is None or broker.fenced:
                         raise RoundError(f"broker {broker_id} was fenced")
             return [task.result() for task in tasks]
         finally:
@@ -323,9 +338,10 @@ class Rounds:
 
     async def _ask(self, broker_id: BrokerId, request: RoundRequest, timeout_ms: int) -> RoundResponse:
         try:
-            return (await ask(self._links.to(broker_id), ForwardedRequest(round=request), timeout_ms)).round
+            response = await ask(self._links.to(broker_id), ForwardedRequest(round=request), timeout_ms)
         except KafkaError as error:
             raise RoundError(f"broker {broker_id}: {error}") from error
+        return response.round
 
 
 def _maker(image: MetadataImage) -> BrokerId | None:
@@ -354,5 +370,5 @@ def _is_same(image: MetadataImage, other: MetadataImage) -> bool:
     return replace(image, end_offset=other.end_offset, round_number=other.round_number) == other
 
 
-def _sum(responses: Iterable[RoundResponse]) -> int:
+def _offsets_sum(responses: Iterable[RoundResponse]) -> int:
     return sum(response.offsets_sum for response in responses)

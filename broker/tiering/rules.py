@@ -24,19 +24,26 @@ class Backlog(NamedTuple):
 
 
 def is_upload_due(config: TopicConfig, backlog: Backlog) -> bool:
+    """Returns True if the backlog should become an object now."""
     wait_ms = WAIT_MS_MAX
     if config.tiered:
-        local_ms = config.kept_on_disk_ms
-        local_bytes = config.kept_on_disk_bytes
-        wait_ms = min(wait_ms, config.segment_ms, wait_ms if local_ms < 0 else local_ms)
-        lag_ms = local_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
-        lag_bytes = local_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
-        # KIP-1241: the first of the two limits ends the lag.
-        if max(lag_ms, lag_bytes) >= 0 and not (
-            0 <= lag_ms <= backlog.waited_ms or 0 <= lag_bytes <= backlog.size_bytes
-        ):
+        if _is_within_copy_lag(config, backlog):
             return False
+        wait_ms = min(wait_ms, config.segment_ms)
+        if config.kept_on_disk_ms >= 0:
+            wait_ms = min(wait_ms, config.kept_on_disk_ms)
     return backlog.ends_segment or backlog.size_bytes >= OBJECT_BYTES or backlog.waited_ms >= wait_ms
+
+
+def _is_within_copy_lag(config: TopicConfig, backlog: Backlog) -> bool:
+    """Returns True while remote.copy.lag.* delay the upload. The first of the two limits ends the lag (KIP-1241)."""
+    lag_ms = config.kept_on_disk_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
+    lag_bytes = config.kept_on_disk_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
+    if lag_ms < 0 and lag_bytes < 0:
+        return False
+    is_old_enough = 0 <= lag_ms <= backlog.waited_ms
+    is_large_enough = 0 <= lag_bytes <= backlog.size_bytes
+    return not (is_old_enough or is_large_enough)
 
 
 def retained_from(
@@ -67,10 +74,10 @@ def ages_of(objects: Sequence[RemoteObject]) -> list[SegmentAge]:
     """Describes objects as segments, so that the same rules of retention apply."""
     return [
         SegmentAge(
-            Offset(end_of(entry)),
-            records_bytes_of(entry),
-            max(block.max_timestamp for block in entry.blocks),
-            entry.created_ms,
+            end_offset=Offset(end_of(entry)),
+            size_bytes=records_bytes_of(entry),
+            max_timestamp_ms=max(block.max_timestamp for block in entry.blocks),
+            modified_ms=entry.created_ms,
         )
         for entry in objects
     ]

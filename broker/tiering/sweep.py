@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
 from typing import Final
@@ -38,7 +38,7 @@ _SWEEP_MS_MAX: Final = 3_600_000
 
 
 class Sweeper:
-    """Lists the bucket only if there is a new round, or some time has passed."""
+    """Sweeps a bucket. It lists the objects only if there is a new round, or some time has passed."""
 
     def __init__(self, bucket: Bucket, retention_ms: int, clock: Clock) -> None:
         self._bucket = bucket
@@ -49,7 +49,7 @@ class Sweeper:
         self._swept_ms = 0  # wall time of the last sweep that has listed everything
 
     async def sweep(self, last: LastRound) -> int:
-        """Returns how many objects it has deleted.
+        """Deletes the objects that are no longer needed, and returns how many.
 
         :raises BucketError: try again.
         """
@@ -58,23 +58,25 @@ class Sweeper:
         is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms)
         if last.name == self._last and not is_due:
             return 0
-        keys = [key async for key, _ in bucket.list(bucket.prefix + ROUNDS)]
+
+        keys = [listed.key async for listed in bucket.list(bucket.prefix + ROUNDS)]
         older = [name for name in round_names(keys) if name.number < last.name.number]
         kept = kept_rounds(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
-        count = await _delete_all(bucket, _each(name.key for name in older if name not in kept))
-        numbers = {name.number for name in kept}
-        needed = {tail.key for tail in last.state.tails}
-        tails = {key: number for key in keys if (number := round_of_tail(key)) is not None and key not in needed}
-        count += await _delete_all(
-            bucket, _each(key for key, number in tails.items() if number <= last.name.number and number not in numbers)
-        )
+        expired = [name.key for name in older if name not in kept]
+        count = await _delete_all(bucket, _as_async(expired))
+        count += await _delete_all(bucket, _as_async(_unneeded_tails(keys, kept, last)))
+
+        horizon = kept[0] if kept else last.name
         owned = {f"{cluster_id}/" for cluster_id in named_clusters(keys, last.name.cluster_id, OWNS)}
-        if is_due or owned - bucket.owned or [*kept, last.name][0] != self._horizon:
+        if is_due or owned - bucket.owned or horizon != self._horizon:
             bucket.owned |= owned
             for prefix in sorted(owned):
-                count += await _delete_all(bucket, (key async for key, _ in bucket.list(prefix) if not Name.of(key)))
-            count += await sweep(bucket, await self._oldest_image(kept) or last.image)
-            self._horizon = [*kept, last.name][0]
+                # Of a cluster that was taken over, only the objects of partitions can still be needed.
+                leftovers = (listed.key async for listed in bucket.list(prefix) if Name.of(listed.key) is None)
+                count += await _delete_all(bucket, leftovers)
+            image = await self._oldest_image(kept) or last.image
+            count += await sweep(bucket, image)
+            self._horizon = horizon
             self._swept_ms = now_ms
         self._last = last.name
         return count
@@ -82,7 +84,8 @@ class Sweeper:
     async def _oldest_image(self, kept: list[RoundName]) -> MetadataImage | None:
         for name in kept:
             with suppress(UnreadableObjectError):  # nobody can restore that one
-                return image_of(decode(Round, name.key, await self._bucket.get(name.key)))
+                data = await self._bucket.get(name.key)
+                return image_of(decode(Round, name.key, data))
         return None
 
 
@@ -91,8 +94,24 @@ def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_
 
     A round stands for the time up to the next one. So the last state of an idle cluster outlives its next change.
     """
-    full = [name for name in older if name.is_full and retention_ms]
-    return [name for name, after in pairwise([*full, last]) if now_ms is None or now_ms < after.time_ms + retention_ms]
+    if not retention_ms:
+        return []
+    full = [name for name in older if name.is_full]
+    if now_ms is None:
+        return full
+    return [name for name, following in pairwise([*full, last]) if now_ms < following.time_ms + retention_ms]
+
+
+def _unneeded_tails(keys: list[str], kept: list[RoundName], last: LastRound) -> Iterator[str]:
+    """Yields the keys of the tails that belong neither to a kept round, nor to the last one or a later one."""
+    kept_numbers = {name.number for name in kept}
+    needed = {tail.key for tail in last.state.tails}
+    for key in keys:
+        number = round_of_tail(key)
+        if number is None or key in needed:
+            continue
+        if number <= last.name.number and number not in kept_numbers:
+            yield key
 
 
 async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
@@ -103,7 +122,7 @@ async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
     return await _delete_all(bucket, _unneeded(bucket, horizon))
 
 
-async def _each(keys: Iterable[str]) -> AsyncIterator[str]:
+async def _as_async(keys: Iterable[str]) -> AsyncIterator[str]:
     for key in keys:
         yield key
 
@@ -139,15 +158,18 @@ async def _unneeded(bucket: Bucket, horizon: MetadataImage) -> AsyncIterator[str
         else:
             yield key
     for partition, size_bytes in sizes.items():
-        if size_bytes != (record := horizon.remote_log(partition)).size_bytes:
-            try:
-                listed = {entry.key for entry in (await ObjectList.load(bucket, record)).objects}
-            except UnreadableObjectError as error:  # its leader reports that
-                logger.warning("sweep_skipped partition=%s error=%s", partition, error)
-                continue
-            async for key, _, _ in _settled(bucket, horizon, partition):
-                if key not in listed:
-                    yield key
+        record = horizon.remote_log(partition)
+        if size_bytes == record.size_bytes:
+            continue
+        try:
+            object_list = await ObjectList.load(bucket, record)
+        except UnreadableObjectError as error:  # its leader reports that
+            logger.warning("sweep_skipped partition=%s error=%s", partition, error)
+            continue
+        listed = {entry.key for entry in object_list.objects}
+        async for key, _, _ in _settled(bucket, horizon, partition):
+            if key not in listed:
+                yield key
 
 
 async def _settled(
@@ -155,8 +177,12 @@ async def _settled(
 ) -> AsyncIterator[tuple[str, Name, int]]:
     """Yields the objects that either are listed by the horizon or never will be, with their names and sizes."""
     for prefix in sorted(bucket.owned):
-        async for key, size_bytes in bucket.list(prefix + LOGS if partition is None else folder_of(prefix, partition)):
-            if (name := Name.of(key)) is not None and (
+        folder = prefix + LOGS if partition is None else folder_of(prefix, partition)
+        async for key, size_bytes in bucket.list(folder):
+            name = Name.of(key)
+            if name is None:
+                continue
+            if (
                 prefix != bucket.prefix  # a cluster that was taken over commits nothing any more
                 or name.generation <= horizon.remote_log(name.partition).generation
                 or horizon.was_deleted(name.partition.topic_id)  # a topic that is only absent proves nothing

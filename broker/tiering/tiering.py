@@ -25,7 +25,7 @@ from ..bucket.config import BucketConfig
 from ..bucket.downloading import Downloading
 from ..bucket.downloads import Downloads
 from ..bucket.history import History
-from ..bucket.objects import blocks_of
+from ..bucket.objects import Block, blocks_of
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..log.disk_gauge import DiskGauge
 from ..membership.metadata_follower import MetadataFollower
@@ -50,7 +50,10 @@ BEHIND_MS_MAX: Final = 30_000
 """Uploads that fail for this long are a fault. So are slow ones, after `SLOW_MS_MAX`."""
 SLOW_MS_MAX: Final = 300_000
 _BACKLOG_SHARE_MAX: Final = 0.1
-"""Of a disk's free space. Fast producers can fill a small disk before those times are over."""
+"""The share of a disk's free space that may wait for its upload.
+
+Fast producers can fill a small disk before those times are over.
+"""
 _REVIEW_MS_MAX: Final = 30_000
 _LAST_ROUND_MS: Final = 3_000
 _SCRUB_MS: Final = 60_000
@@ -59,7 +62,7 @@ _COMMIT_ATTEMPTS: Final = 3
 
 
 class Tiering:
-    """One per broker that has a bucket. Create it before the first metadata are applied."""
+    """Runs one broker's uploads, rounds and checks. Create it before the first metadata are applied."""
 
     def __init__(
         self,
@@ -128,16 +131,17 @@ class Tiering:
             lambda: self.recovery.offset,
         )
 
+    def _histories(self) -> list[History]:
+        return [partition.history for partition in self._partitions.by_key.values() if partition.history is not None]
+
     def start(self) -> None:
         self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
         self._start("rounds", self.rounds.run)
 
     async def stop(self) -> None:
-        histories = [
-            partition.history for partition in self._partitions.by_key.values() if partition.history is not None
-        ]
-        await end_tasks(*self._tasks.values(), *(history.loading for history in histories))
+        loads = [history.loading for history in self._histories()]
+        await end_tasks(*self._tasks.values(), *loads)
         await self.downloads.close()
         await self.rounds.close()
 
@@ -161,16 +165,16 @@ class Tiering:
     def tick(self) -> None:
         """Starts the work that is due."""
         now_ms = self.clock.monotonic_ms()
-        if is_review := now_ms >= self._review_ms:
+        is_review = now_ms >= self._review_ms
+        if is_review:
             self._review_ms = now_ms + self._review_interval_ms
             self._start("sweep", self._sweep)
         if now_ms >= self._scrub_ms:
             self._scrub_ms = now_ms + _SCRUB_MS
             self._start("scrub", self.scrub)
-        for partition in [
-            partition for partition, uploader in self.uploaders.items() if partition.leader is not uploader.leader
-        ]:
-            del self.uploaders[partition]
+        for partition, uploader in tuple(self.uploaders.items()):
+            if partition.leader is not uploader.leader:
+                del self.uploaders[partition]
         for partition in self._partitions.by_key.values():
             assert partition.history is not None
             self._report_damage(partition, partition.history)
@@ -183,23 +187,30 @@ class Tiering:
     def start_afresh(self) -> None:
         """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
         self.downloads.forget_unused(at_once=True)
-        for history in filter(None, (partition.history for partition in self._partitions.by_key.values())):
+        for history in self._histories():
             history.damaged.clear()
             history.list_error = None
         for uploader in self.uploaders.values():
             uploader.retry_now()
 
     def _lead(self, partition: Partition, leader: LeaderReplica, history: History, is_review: bool) -> None:
-        if (uploader := self.uploaders.get(partition)) is None:
-            uploader = self.uploaders[partition] = Uploader(self, partition, leader, history)
-        uploader.is_review_due |= is_review
+        """Starts the work that is due for a partition that this broker leads."""
+        if partition not in self.uploaders:
+            self.uploaders[partition] = Uploader(self, partition, leader, history)
+        uploader = self.uploaders[partition]
+        if is_review:
+            uploader.is_review_due = True
         if uploader.has_work():
             self._start(uploader, uploader.run)
         if leader.wants_producers:
             self._start(leader, uploader.prepare_producers)
-        log = partition.log  # what no replica has intact is read from the bucket
+
+        # Records that no replica has intact are read from the bucket, so the log starts after them.
+        log = partition.log
         lost = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
-        if (start := min(max([partition.start_offset, *lost]), partition.high_watermark)) > log.log_start_offset:
+        start = max([partition.start_offset, *lost])
+        start = min(start, partition.high_watermark)
+        if start > log.log_start_offset:
             try:
                 leader.advance_log_start_to(Offset(start))
             except KafkaStorageError as error:
@@ -230,7 +241,8 @@ class Tiering:
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may come first
             if partition.leader is None:
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
-            if (old := partition.remote).recovery_offset != self.recovery.offset:
+            old = partition.remote
+            if old.recovery_offset != self.recovery.offset:
                 return ErrorCode.KAFKA_STORAGE_ERROR  # its uploader must first look for objects that were forgotten
             error_code = await self.commit(partition, partition.leader, old, starting_at(old, offset))
             if error_code is not ErrorCode.INVALID_UPDATE_VERSION:
@@ -259,27 +271,34 @@ class Tiering:
 
     async def scrub(self) -> None:
         """Checks a random block, and one that was damaged: somebody may have put its object back."""
-        histories = [
-            partition.history for partition in self._partitions.by_key.values() if partition.history is not None
-        ]
-        lists = [
-            (own_history, own_history.known_list)
-            for partition in self.uploaders
-            if (own_history := partition.history) is not None
-        ]
-        listed = [(history, known.objects) for history, known in lists if known is not None and known.objects]
-        damaged = [(history, block) for history in histories for block in history.damaged]
-        samples = [self._random.choice(damaged)] if damaged else []
-        if listed:
-            [(history, objects)] = self._random.choices(listed, [len(objects) for _, objects in listed])
-            samples.append((history, self._random.choice(tuple(blocks_of(self._random.choice(objects))))))
-        for history, block in samples:
+        for history, block in self._blocks_to_scrub():
             try:
                 block.check(await self.bucket.get(block.key, block.position, block.position + block.size_bytes))
                 history.note(block, None)
             except BucketError as error:
                 history.note(block, error)
         await self.rounds.scrub(self._random)
+
+    def _blocks_to_scrub(self) -> list[tuple[History, Block]]:
+        # The lists come first, because a new list forgets the damaged blocks that it no longer has.
+        objects_by_history = {}
+        for partition in self.uploaders:
+            if partition.history is not None:
+                listed = partition.history.known_list
+                if listed is not None and listed.objects:
+                    objects_by_history[partition.history] = listed.objects
+
+        samples = []
+        damaged = [(history, block) for history in self._histories() for block in history.damaged]
+        if damaged:
+            samples.append(self._random.choice(damaged))
+        if objects_by_history:
+            weights = [len(objects) for objects in objects_by_history.values()]
+            [history] = self._random.choices(list(objects_by_history), weights)
+            entry = self._random.choice(objects_by_history[history])
+            block = self._random.choice(list(blocks_of(entry)))
+            samples.append((history, block))
+        return samples
 
     # --- the status ------------------------------------------------------------------------------------------
 
@@ -323,8 +342,9 @@ class Tiering:
             log = partition.log
             config = partition.config
             if config.tiered and not config.remote_log_copy_disable:
-                size_bytes = sum(segment.size for segment in log.segments.from_offset(log.uploaded_below)[:-1])
-                if size_bytes and is_upload_due(config, Backlog(size_bytes, 0, ends_segment=True)):
+                inactive = log.segments.from_offset(log.uploaded_below)[:-1]
+                size_bytes = sum(segment.size for segment in inactive)
+                if size_bytes and is_upload_due(config, Backlog(size_bytes, waited_ms=0, ends_segment=True)):
                     waiting[log.disk] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
@@ -336,9 +356,8 @@ class Tiering:
             and now_ms - uploader.behind_since_ms >= (BEHIND_MS_MAX if uploader.error else SLOW_MS_MAX)
         ]
         if behind:
-            reason = next(
-                (uploader.error for uploader in behind if uploader.error), "the bucket is slower than the producers"
-            )
+            errors = [uploader.error for uploader in behind if uploader.error]
+            reason = errors[0] if errors else "the bucket is slower than the producers"
             finding = f"The uploads of {len(behind)} partitions are behind ({reason[:250]})."
         elif self._is_filling_a_disk():
             finding = "Records that wait for their upload take more than a tenth of a disk's free space."

@@ -19,7 +19,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import confirmed_wall_ms
@@ -33,7 +33,7 @@ from ..bucket.downloading import Downloading
 from ..bucket.history import History
 from ..bucket.object_list import read_unlisted_footer
 from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
-from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
+from ..bucket.store import BucketError, DamagedObjectError, Listed, UnreadableObjectError
 from ..log.copy_source import LogChangedError, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
 from ..log.retention import SegmentAge
@@ -65,8 +65,18 @@ class UploadHost(Protocol):
         """Returns once this broker's metadata show the outcome, or it is unknown."""
 
 
+class _CopyBasis(NamedTuple):
+    """What a copy began from. It can be resumed as long as none of this has changed."""
+
+    generation: int
+    start_offset: int
+    object_count: int
+    removed_below: int
+    truncations: int
+
+
 class Uploader:
-    """Call `run` whenever `has_work` is true and it does not run."""
+    """Uploads one partition. Call `run` whenever `has_work` is true and it does not run."""
 
     def __init__(self, host: UploadHost, partition: Partition, leader: LeaderReplica, history: History) -> None:
         self._host = host
@@ -79,14 +89,17 @@ class Uploader:
         self.error = ""  # why the last step has failed
         self.behind_since_ms: int | None = None  # monotonic; since then an upload was due all the time
         self._waiting_since_ms: int | None = None  # wall time, so that a test can move it
-        self._position = (-1, 0)  # an offset, and where it is in its segment
-        self._failures = self._retry_ms = 0
-        self._unfinished: tuple[object, list[RemoteObject]] = None, []  # what a copy began from, and its objects
+        self._backlog_offset = -1  # where the backlog began when it was last measured
+        self._backlog_position = 0  # of that offset in its segment
+        self._failures = 0
+        self._retry_ms = 0
+        self._unfinished_basis: _CopyBasis | None = None
+        self._unfinished_objects: list[RemoteObject] = []
 
     # --- what is due -----------------------------------------------------------------------------------------
 
     def has_work(self) -> bool:
-        """Reads nothing from the bucket."""
+        """Returns True if `run` has something to do. It reads nothing from the bucket."""
         partition = self.partition
         now_ms = self._host.clock.monotonic_ms()
         recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
@@ -132,18 +145,22 @@ class Uploader:
         offset = max(self.partition.remote.end_offset, log.log_start_offset)
         if offset >= log.log_end_offset:
             return []
-        if self._position[0] != offset:
+        if self._backlog_offset != offset:
             try:
-                self._position = offset, position_of(log, offset)
+                self._backlog_position = position_of(log, offset)
             except KafkaStorageError:  # the upload reports it
-                return [SegmentAge(Offset(log.log_end_offset + 1), 0, -1, 0)]
+                return [SegmentAge(Offset(log.log_end_offset + 1), size_bytes=0, max_timestamp_ms=-1, modified_ms=0)]
+            self._backlog_offset = offset
+
         segments = log.segments.from_offset(offset)
         ends = [*(segment.base_offset for segment in segments[1:]), log.log_end_offset]
-        skipped = [min(self._position[1], segments[0].size)] + [0] * len(segments)
-        return [
-            SegmentAge(Offset(end), segment.size - position, segment.largest[0], segment.modified_ms)
-            for segment, end, position in zip(segments, ends, skipped, strict=False)
-        ]
+        parts = []
+        uploaded_bytes = min(self._backlog_position, segments[0].size)
+        for segment, end in zip(segments, ends, strict=True):
+            max_timestamp_ms, _ = segment.largest
+            parts.append(SegmentAge(Offset(end), segment.size - uploaded_bytes, max_timestamp_ms, segment.modified_ms))
+            uploaded_bytes = 0  # only the first segment can be partly uploaded
+        return parts
 
     # --- the steps -------------------------------------------------------------------------------------------
 
@@ -151,7 +168,8 @@ class Uploader:
         """Takes steps until nothing is left to do, or one fails."""
         try:
             while True:
-                async with self._host.large_uploads if self._is_large() else self._host.small_uploads:
+                slots = self._host.large_uploads if self._is_large() else self._host.small_uploads
+                async with slots:
                     self._check()
                     old = self.partition.remote
                     stable_offset = self.partition.last_stable_offset
@@ -162,8 +180,9 @@ class Uploader:
                     await self._log.flush()  # a log that ends before the bucket starts over, and forgets its producers
                 if error_code := await self._host.commit(self.partition, self.leader, old, new):
                     raise LogChangedError(f"the controllers have answered {error_code.name}")
-                if old.end_offset < new.end_offset >= stable_offset:
-                    self._waiting_since_ms = self.behind_since_ms = None
+                if new.end_offset > old.end_offset and new.end_offset >= stable_offset:
+                    self._waiting_since_ms = None
+                    self.behind_since_ms = None
                     self.is_flush_wanted = False
             self.error = ""
             self._failures = 0
@@ -190,6 +209,7 @@ class Uploader:
             raise LogChangedError(f"this broker no longer leads {self.partition}")
 
     async def _next_record(self, old: RemoteLogRecord) -> RemoteLogRecord | None:
+        """Takes one step of the module's table. Returns the record to commit, or None if nothing is to be done."""
         partition = self.partition
         log = self._log
         if old.recovery_offset != self._host.recovery.offset:
@@ -200,9 +220,10 @@ class Uploader:
         if old.is_tiered and old.end_offset < log.log_start_offset:
             raise DamagedObjectError(f"offsets {old.end_offset} to {log.log_start_offset - 1} are in no object")
         if partition.config.remote_log_copy_disable and not partition.config.tiered:
-            return (
-                None if partition.continues_bucket and not old.newest else self._record(old, [], log.log_start_offset)
-            )
+            if partition.continues_bucket and not old.newest:
+                return None
+            return self._record(old, [], log.log_start_offset)
+
         objects = await self._objects(old)
         self._check()
         # A start that nothing explains is damage on this disk, and no reason to delete anything in the bucket.
@@ -221,6 +242,7 @@ class Uploader:
         new = self._record(old, objects, max(start, old.start_offset))
         if new.size_bytes != old.size_bytes or (old.is_tiered and new.start_offset != old.start_offset):
             return new
+
         if not self._is_upload_due():
             return None
         if old.end_offset < log.log_start_offset or not objects:
@@ -228,7 +250,7 @@ class Uploader:
         return await self._copy(old, objects, new.start_offset)
 
     async def _objects(self, old: RemoteLogRecord) -> list[RemoteObject] | None:
-        """Returns None if the list is lost, and the disk can replace all of it."""
+        """Returns the objects of a record, or None if their list is lost and the disk can replace all of it."""
         while self.partition.remote is old:
             try:
                 return self._history.object_list().objects
@@ -254,11 +276,12 @@ class Uploader:
             if lacks_tombstones or is_large or not partition.continues_bucket:
                 return []
         damaged = {block.key for block in self._history.damaged}
-        for index, entry in enumerate(objects) if damaged or not partition.continues_bucket else ():
+        if not damaged and partition.continues_bucket:
+            return objects
+        for index, entry in enumerate(objects):
             is_on_disk = max(entry.base_offset, start) >= log.log_start_offset
-            if (entry.key in damaged and is_on_disk) or not partition.continues(
-                end_of(entry), entry.blocks[-1].leader_epoch
-            ):
+            is_repairable = entry.key in damaged and is_on_disk
+            if is_repairable or not partition.continues(end_of(entry), entry.blocks[-1].leader_epoch):
                 return objects[:index]
         return objects
 
@@ -266,7 +289,8 @@ class Uploader:
         """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""
         log = self._log
         stable_offset = self.partition.last_stable_offset
-        if stable_offset < max(log.state.removed_below, old.end_offset if self.partition.continues_bucket else 0):
+        bucket_end = old.end_offset if self.partition.continues_bucket else 0
+        if stable_offset < max(log.state.removed_below, bucket_end):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
         if old.is_tiered or (kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below)):
             return await self._copy(old, kept, old.start_offset, up_to=stable_offset)
@@ -283,10 +307,11 @@ class Uploader:
         removed_below = log.state.removed_below
         truncations = log.truncations
         # Resume a long copy after a failed call. If it restarted each time, it might never finish.
-        basis = old.generation, start, len(objects), removed_below, truncations
-        if self._unfinished[0] == basis:
-            objects = self._unfinished[1]
-        self._unfinished = basis, objects
+        basis = _CopyBasis(old.generation, start, len(objects), removed_below, truncations)
+        if self._unfinished_basis == basis:
+            objects = self._unfinished_objects
+        self._unfinished_basis = basis
+        self._unfinished_objects = objects
         offset = end_of(objects[-1]) if objects else start
         stable_offset = partition.last_stable_offset
 
@@ -312,16 +337,19 @@ class Uploader:
             offset = writer.end_offset
             self.leader.uploaded_producers = (writer.end_offset, snapshot)
             # Compaction has removed records in favor of those below `cleaned_by`, so one commit must have them too.
-            if offset >= max(up_to or 0, log.state.cleaned_by if partition.config.compacted else 0):
+            cleaned_by = log.state.cleaned_by if partition.config.compacted else 0
+            if offset >= max(up_to or 0, cleaned_by):
                 break
             stable_offset = partition.last_stable_offset
-        self._unfinished = None, []
+        self._unfinished_basis = None
+        self._unfinished_objects = []
         return self._record(old, objects, start)
 
     async def _producers_at(self, offset: int) -> ProducerStates:
-        known = self.leader.uploaded_producers
-        if known is not None and known[0] == offset:
-            return ProducerStates.decode(known[1], Offset(offset))
+        if self.leader.uploaded_producers is not None:
+            snapshot_offset, snapshot = self.leader.uploaded_producers
+            if snapshot_offset == offset:
+                return ProducerStates.decode(snapshot, Offset(offset))
         return await producers_at(self._log, offset)
 
     async def prepare_producers(self) -> None:
@@ -329,7 +357,8 @@ class Uploader:
         offset = self.partition.follower_start
         self.leader.wants_producers = False
         try:
-            self.leader.uploaded_producers = offset, encode_producers(await self._producers_at(offset), self._log)
+            producers = await self._producers_at(offset)
+            self.leader.uploaded_producers = (offset, encode_producers(producers, self._log))
         except KafkaError as error:  # the follower asks again
             logger.warning("producers_not_read partition=%s error=%s", self.partition, error)
 
@@ -342,9 +371,7 @@ class Uploader:
         partition = self.partition
         listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
         candidates = [(name, listed) async for listed in listing if (name := Name.of(listed.key))]
-        for name, listed in sorted(
-            candidates, key=lambda candidate: (candidate[0].generation, candidate[0].end_offset), reverse=True
-        ):
+        for name, listed in sorted(candidates, key=_upload_order, reverse=True):
             if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
                 continue
             try:
@@ -374,3 +401,8 @@ class Uploader:
         del new.newest[:]
         new.newest.extend(kept[-2:])
         return new
+
+
+def _upload_order(candidate: tuple[Name, Listed]) -> tuple[int, int]:
+    name, _ = candidate
+    return name.generation, name.end_offset

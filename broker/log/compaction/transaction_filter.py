@@ -81,7 +81,10 @@ class TransactionFilter:
     """Decides about transactional batches. One per compaction; takes every one of the log, in order."""
 
     def __init__(self, end_offset: int) -> None:
-        """Transactions that were aborted at or after `end_offset` are left for a later compaction."""
+        """Begins to follow the transactions of one compaction.
+
+        Transactions that were aborted at or after `end_offset` are left for a later compaction.
+        """
         self._end_offset = end_offset
         self._with_batches: set[int] = set()  # producers with a batch since their last marker
 

@@ -109,7 +109,7 @@ def _views(claims: FolderClaims, file_system: FileSystem) -> dict[str, FolderVie
 
 
 def _settle(replaced: ReplacedLogs, *sides: tuple[LogManager, FolderView, int]) -> None:
-    """Afterwards no name and no topic id with a partition is in both directories."""
+    """Makes sure that no name and no topic id with a partition is in both directories."""
     logs, other = (manager.logs for manager, _, _ in sides)
     for key in tuple(logs):
         while key in logs and (same := key if key in other else other.key_of(logs[key].topic_partition)) is not None:

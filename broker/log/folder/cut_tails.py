@@ -59,7 +59,7 @@ def set_aside_tail(
 
 
 def _copy(file_system: FileSystem, segment: Segment, begin: int, target: str) -> None:
-    """Sectors that cannot be read become zeros."""
+    """Copies a segment from a position on. Sectors that cannot be read become zeros."""
     if begin >= segment.size:
         return
     scan = SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=None, gaps=True)

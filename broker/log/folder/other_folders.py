@@ -26,7 +26,7 @@ class FolderView(NamedTuple):
 
 
 def view_folder(file_system: FileSystem, folder: str) -> FolderView:
-    """Changes nothing.
+    """Reads what a folder holds, without changing anything.
 
     :raises OSError: the disk failed.
     """
