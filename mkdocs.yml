@@ -146,3 +146,4 @@ nav:
       - internals/durability.md
       - internals/performance.md
       - internals/simulator.md
+      - internals/glossary.md
