@@ -233,7 +233,7 @@ class Sender:
         self._set_timer(now_ms, next_ms)
 
     def _note_missing(self, topic: str) -> None:
-        """Records wait for this topic. If it was deleted, that counts as its first use, as with Kafka's clients."""
+        """Notes that records wait for this topic. After a deletion, that is its first use, as with Kafka's clients."""
         if self._config.allow_auto_create_topics and self._cluster.cache.topic(topic) is None:
             self._metadata.to_create.add(topic)
 
