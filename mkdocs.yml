@@ -18,16 +18,19 @@ extra_css: [site/style.css]
 theme:
   name: material
   font: false  # no requests to Google
-  icon: { logo: material/terrain }
+  logo: assets/icon.svg  # docs/site/hooks.py takes it from the console
+  favicon: assets/icon.svg
   features: [navigation.tabs, navigation.tabs.sticky, navigation.sections, navigation.prune, navigation.footer, content.code.copy, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
-      primary: blue grey
+      primary: custom  # the colors are in docs/site/style.css
+      accent: custom
       toggle: { icon: material/weather-night, name: Switch to dark mode }
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
-      primary: blue grey
+      primary: custom
+      accent: custom
       toggle: { icon: material/weather-sunny, name: Switch to light mode }
 
 markdown_extensions:

@@ -21,6 +21,7 @@ from reference import expand, pages, title_of
 from repository_files import FOLDER, RepositoryFiles
 
 ROOT: Final = Path(__file__).resolve().parents[2]
+_LOGO: Final = ROOT / "console" / "static" / "icon.svg"
 _MERMAID: Final = "assets/javascripts/mermaid.min.js"
 _ARROWHEADS: Final = """<script>{
   const initialize = mermaid.initialize;
@@ -75,6 +76,7 @@ def on_files(files: Files, config: Any) -> None:
         files.append(File.generated(config, name, content=page.markdown))
     for name, content in _files.shown_for(written).items():
         files.append(File.generated(config, name, content=content, inclusion=InclusionLevel.NOT_IN_NAV))
+    files.append(File.generated(config, config.theme["logo"], abs_src_path=str(_LOGO)))
     script = os.environ.get("MERMAID_SCRIPT")
     if script and Path(script).exists():
         files.append(File.generated(config, _MERMAID, abs_src_path=str(Path(script).resolve())))

@@ -124,6 +124,21 @@ def test_a_line_of_88_characters_does_not_wrap_and_code_is_copied_as_it_is(addre
     assert long == short
 
 
+def test_the_site_has_the_logo_and_the_colors_of_the_console(address: str, tab: Any) -> None:
+    static = ROOT / "console" / "static"
+    tab.goto(address)
+    logo = tab.request.get(tab.evaluate("document.querySelector('.md-logo img').src"))
+    assert logo.body() == (static / "icon.svg").read_bytes()
+
+    link_color = """scheme => {
+        document.body.dataset.mdColorScheme = scheme;
+        return getComputedStyle(document.body).getPropertyValue("--md-typeset-a-color");
+    }"""
+    light = tab.evaluate(link_color, "default")
+    dark = tab.evaluate(link_color, "slate")
+    assert f"--accent: light-dark({light}, {dark});" in (static / "console.css").read_text()
+
+
 def test_a_search_finds_the_right_page_first(address: str, tab: Any) -> None:
     first = {}
     for words in FIRST_RESULTS:
