@@ -53,7 +53,7 @@ plugins:
           paths: [build/site-source]  # docs/site/hooks.py fills it
           options:
             extensions: [docs/site/docstrings.py]
-            docstring_style: null
+            docstring_style: sphinx
             inherited_members: true
             members_order: alphabetical
             group_by_category: false

@@ -4,7 +4,7 @@
   So is `stop = close`.
 * The fields of a class are one table, and the comment behind a field describes it.
 * The arguments of a client have their defaults in `Annotated`.
-* `:raises X:` may stand anywhere in a docstring, and a class's name in backquotes is a link.
+* A class's name is a link if it is in backquotes, or follows `:raises`.
 * The indented lines after `Example:` are Python.
 * An async class only names the methods that its blocking twin describes.
 """
@@ -24,7 +24,8 @@ sys.path.append(str(Path(__file__).parent))  # Griffe loads this file by its pat
 
 from reference import EXAMPLE, blocking_twin, documented, error_classes, repeated_methods, with_page_links
 
-_FIELD: Final = re.compile(r"\s*:(raises|param|returns?) ?([^:\n]*): ")
+_CONTAINER_EXAMPLE: Final = "The guide to containers has [an example](../../operations/containers.md#testcontainers)."
+"""The example needs Docker, so it is tested with the other samples of that page."""
 _WRAPPERS: Final = {"_blocking": set(), "awaitable": {"async"}}
 
 
@@ -47,36 +48,25 @@ class KlammDocstrings(griffe.Extension):
         for subject in {*objects.values(), *members}:
             if subject.docstring:
                 subject.docstring.value = self._markdown(subject.docstring.value)
-        # Its example needs Docker, so it is tested with the other samples of that page.
-        objects[
-            "klamm.testing.container.KlammContainer"
-        ].docstring.value += (
-            "\n\nThe guide to containers has [an example](../../operations/containers.md#testcontainers)."
-        )
+                self._link_errors(subject.docstring)
+        _add_text(objects["klamm.testing.container.KlammContainer"], _CONTAINER_EXAMPLE)
         for path, subject in objects.items():
             if repeated_methods(path):
-                subject.docstring.value += _list_of_repeated_methods(path, subject)
-        # All tables first: a class may inherit its fields from another one here.
-        tables = {klass: _table_of_fields(klass, left_out) for klass, left_out in classes.items()}
-        for klass, (table, fields) in tables.items():
-            constructor = klass.members.get("__init__")
-            if constructor and constructor.docstring:
-                # mkdocstrings would show it below the table.
-                klass.docstring.value += "" if "__init__" in classes[klass] else f"\n\n{constructor.docstring.value}"
-                constructor.docstring = None
-            if fields:
-                klass.docstring.parsed.append(table)
-            for field in fields:
-                field.parent.members.pop(field.name, None)
+                _add_text(subject, _list_of_repeated_methods(path, subject))
+        _add_constructors_and_fields(classes)
 
     def _markdown(self, docstring: str) -> str:
-        text, *fields = _FIELD.split(docstring)
-        for kind, name, meaning in zip(fields[::3], fields[1::3], fields[2::3], strict=True):
-            names = re.sub(r"\w+", r"`\g<0>`", name)
-            label = {"raises": f"**Raises** {names}:", "param": f"{names}:"}.get(kind, "**Returns**")
-            text += f"\n\n* {label} {' '.join(meaning.split())}"
-        text = EXAMPLE.sub(lambda code: f'```python title="Example"\n{textwrap.dedent(code[1])}\n```', text)
+        text = EXAMPLE.sub(lambda code: f'```python title="Example"\n{textwrap.dedent(code[1])}\n```', docstring)
         return with_page_links(re.sub(r"`([A-Z]\w+)(\.\w+)?`", self._link, text)).lstrip("\n")
+
+    def _link_errors(self, docstring: griffe.Docstring) -> None:
+        for section in docstring.parsed:
+            if section.kind is not griffe.DocstringSectionKind.raises:
+                continue
+            for error in section.value:
+                if error.annotation in self._links:
+                    module, _, name = self._links[error.annotation].rpartition(".")
+                    error.annotation = griffe.ExprName(name, parent=module)
 
     def _link(self, name: re.Match[str]) -> str:
         if name[1] not in self._links:
@@ -85,8 +75,32 @@ class KlammDocstrings(griffe.Extension):
         return f'<autoref identifier="{self._links[name[1]]}{name[2] or ""}" optional>{name[0]}</autoref>'
 
 
+def _add_text(subject: griffe.Object, markdown: str) -> None:
+    subject.docstring.parsed.append(griffe.DocstringSectionText(markdown))
+
+
+def _add_constructors_and_fields(classes: dict[griffe.Class, list[str]]) -> None:
+    """Adds to each class's docstring that of its constructor, and a table of its fields.
+
+    :param classes: each class, with the names of the members that its page leaves out
+    """
+    # All tables come first, because a class may inherit its fields from another one here.
+    tables = {klass: _table_of_fields(klass, left_out) for klass, left_out in classes.items()}
+    for klass, (table, fields) in tables.items():
+        constructor = klass.members.get("__init__")
+        if constructor and constructor.docstring:
+            if "__init__" not in classes[klass]:
+                klass.docstring.parsed.extend(constructor.docstring.parsed)
+            constructor.docstring = None  # mkdocstrings would show it below the table
+        if fields:
+            klass.docstring.parsed.append(table)
+        for field in fields:
+            field.parent.members.pop(field.name, None)
+
+
 def _list_of_repeated_methods(path: str, owner: griffe.Class) -> str:
-    twin, text = str(blocking_twin(path)), ""
+    twin = str(blocking_twin(path))
+    text = ""
     for is_async, words in ((True, "Await these methods, which otherwise work"), (False, "These methods work")):
         names = [name for name in repeated_methods(path) if _is_awaited(owner.all_members[name]) == is_async]
         if names:
@@ -113,7 +127,7 @@ def _unwrap_methods(owner: griffe.Class, package: griffe.Module) -> None:
 def _add_twin(member: griffe.Attribute, method: griffe.Function, labels: set[str], docstring: str) -> None:
     twin = griffe.Function(member.name, parameters=method.parameters, returns=method.returns, lineno=member.lineno)
     twin.labels = set(labels)
-    twin.docstring = griffe.Docstring(docstring, parent=twin)
+    twin.docstring = griffe.Docstring(docstring, parent=twin, parser="sphinx")
     member.parent.set_member(member.name, twin)
 
 
