@@ -24,10 +24,9 @@ def with_login(
 ) -> RegistrySettings:
     """Returns the settings for the registry at `url`.
 
-    :raises ValueError: a URL is not valid
-
     :param own: the registry that belongs to the login
     :param login: the SDK's `SecurityArguments`; by default, those in the file of KLAMM_CLIENT_CONFIG
+    :raises ValueError: a URL is not valid
     """
     urls = parse_urls(url)
     login = settings_in_file() if login is None else login

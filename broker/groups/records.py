@@ -182,7 +182,7 @@ def key_version(key: bytes) -> int:
 def parse_offset_key(key: bytes) -> OffsetKey:
     """Parses a key of version 0 or 1.
 
-    :raises WireError:
+    :raises WireError: the bytes are malformed
     """
     reader = record_reader(key)
     if reader.int16() not in OFFSET_KEY_VERSIONS:
@@ -193,7 +193,7 @@ def parse_offset_key(key: bytes) -> OffsetKey:
 def parse_group_metadata_key(key: bytes) -> GroupMetadataKey:
     """Parses a key of version 2.
 
-    :raises WireError:
+    :raises WireError: the bytes are malformed
     """
     reader = record_reader(key)
     if reader.int16() != GROUP_METADATA_KEY_VERSION:
@@ -220,7 +220,7 @@ def is_known_offset_value(value: bytes) -> bool:
 def parse_offset_value(value: bytes) -> OffsetValue:
     """Versions 0 to 4.
 
-    :raises WireError:
+    :raises WireError: the bytes are malformed
     """
     reader, version = _value_reader(value)
     offset = reader.int64()
@@ -252,7 +252,7 @@ def parse_topic_id(data: bytes) -> TopicId:
 def parse_group_metadata(value: bytes) -> GroupMetadata:
     """Versions 0 to 4.
 
-    :raises WireError:
+    :raises WireError: the bytes are malformed
     """
     reader, version = _value_reader(value)
     protocol_type = reader.string()

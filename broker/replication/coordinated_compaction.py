@@ -134,7 +134,9 @@ class CoordinatedCompaction:
     def began_to_lead(self) -> None:
         """Limits the removal marks to the end of the new leader's log.
 
-        An unclean election may have chosen a log that was still being copied. :raises KafkaStorageError
+        An unclean election may have chosen a log that was still being copied.
+
+        :raises KafkaStorageError: the disk failed
         """
         log = self._partition.log
         try:

@@ -119,8 +119,12 @@ class AsyncAdmin(
                 [topic] = admin.describe_topics(["invoices"])
                 print(len(topic.partitions))
 
-        :raises TopicAlreadyExistsError, InvalidTopicError, InvalidReplicationFactorError, ...: for the first topic that
-            failed; the others may have been created
+        An error is that of the first topic that failed. The other topics may have been created.
+
+        :raises TopicAlreadyExistsError: a topic has this name already
+        :raises InvalidTopicError: the name is not allowed
+        :raises InvalidReplicationFactorError: the cluster has too few brokers, or the number is invalid
+        :raises KafkaError: the topic was refused for another reason
         """
         command = cmd.CreateTopicsCommand(
             topics=[_creatable(topic) for topic in new_topics], validate_only=validate_only

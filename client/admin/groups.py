@@ -143,7 +143,8 @@ class AsyncGroupAdmin:
     async def delete_consumer_groups(self, group_ids: Iterable[str]) -> None:
         """Deletes groups, with their committed offsets and their settings.
 
-        :raises NonEmptyGroupError, GroupIdNotFoundError: for the first group that failed; those before it are deleted
+        :raises NonEmptyGroupError: a group has members; those before it are deleted
+        :raises GroupIdNotFoundError: a group does not exist; those before it are deleted
         """
         for group_id in group_ids:
 

@@ -106,7 +106,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         :param settings: any other settings of the group
         :raises InvalidConfigurationError: a value is not allowed
         :raises GroupIdNotFoundError: the group is of another type
-        :raises GroupAuthorizationFailedError, TopicAuthorizationFailedError: the user may not create what is missing
+        :raises GroupAuthorizationFailedError: the user may not set up the group
+        :raises TopicAuthorizationFailedError: the user may not create a topic that is missing
         """
         named = {ATTEMPTS: attempts, BACKOFF: backoff_ms, BACKOFF_MAX: max_backoff_ms, LOCK: lock_ms}
         merged = {**named, DEAD_LETTER_TOPIC: dead_letter_topic}.items()

@@ -88,8 +88,8 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
 
         :raises NonEmptyGroupError: it has members
         :raises GroupIdNotFoundError: it is of another type
-        :raises UnknownTopicOrPartitionError, InvalidRequestError: for the first partition that failed; the others
-            were changed
+        :raises UnknownTopicOrPartitionError: a partition does not exist; the others were changed
+        :raises InvalidRequestError: a partition's offset was refused; the others were changed
         """
         await self._alter_share_offsets(group_id, {name: _snapshot_message(state) for name, state in offsets.items()})
 

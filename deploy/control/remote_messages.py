@@ -32,8 +32,6 @@ def decode(line: bytes) -> Any:
     """Decodes one line.
 
     :raises ValueError: the line is not a complete message
-
-    :raises ValueError: it is not a whole message
     """
     return json.loads(line, object_hook=_restored)
 

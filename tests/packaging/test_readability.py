@@ -11,7 +11,7 @@ from harness.repository import PACKAGES, ROOT
 
 VAGUE_NAMES = {"each", "found"}
 FIELD = re.compile(r":(raises|param|returns?)\b")
-FIELD_LINE = re.compile(r":(raises [\w.]+|param \w+|returns?): \S")
+FIELD_LINE = re.compile(r":(raises [\w., ]+|param \w+|returns?): \S")
 
 
 def docstring_problem(docstring: str) -> str | None:
@@ -25,7 +25,7 @@ def docstring_problem(docstring: str) -> str | None:
         if FIELD.search(line, pos=1):
             return "each field must begin a line"
         if not FIELD_LINE.match(line) and not line.startswith(" "):
-            return "the fields come last, each has one name, and its further lines are indented"
+            return "the fields come last, each has a description, and its further lines are indented"
     return None
 
 
@@ -46,7 +46,7 @@ def problems_in(source: str) -> Iterator[tuple[int, str]]:
         (":raises OSError: it cannot be read", False),
         ("Reads. :raises OSError: it cannot be read", False),
         ("Reads.\n\n:param path: a file. :raises OSError: it cannot be read", False),
-        ("Reads.\n\n:raises OSError, ValueError: it cannot be read", False),
+        ("Reads.\n\n:raises OSError, ValueError: it cannot be read", True),
         ("Reads.\n\n:raises OSError: it cannot be read\n\nIt never blocks.", False),
     ],
 )

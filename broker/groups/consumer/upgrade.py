@@ -74,7 +74,6 @@ class _Conversion:
     """Converts a classic group into a consumer group.
 
     :raises ConsumerProtocolError: a subscription or an assignment cannot be read.
-
     :raises NotUpgradableError: the assignment is not one that a coordinator could make.
     """
 

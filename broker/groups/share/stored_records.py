@@ -83,7 +83,7 @@ def update_key(key: bytes, number: int) -> bytes:
 def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
     """Returns the group and the partition of a key that begins with `KEY_PREFIX`; None for an update.
 
-    :raises WireError:
+    :raises WireError: the bytes are malformed
     """
     reader = record_reader(key)
     reader.int16()

@@ -91,9 +91,9 @@ class Rebalance:
     def poll(self) -> Steps:
         """Does what the group currently needs.
 
-        :raises KafkaError: the membership has ended, or a listener failed
-
         The error of a listener is raised after the step is complete, so the assignment is correct in any case.
+
+        :raises KafkaError: the membership has ended, or a listener failed
         """
         error = yield OnLoop(self._member.join)
         if error is not None:
