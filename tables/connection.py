@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Unpack, cast
+from typing import Any, Unpack
 
 from ..client.arguments import CommonArguments
 from ..client.config import parse_bootstrap_servers
@@ -16,6 +17,7 @@ from ..proto.errors import KafkaConfigurationError
 from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
+from .interfaces import RecordSource
 from .source import Source
 
 _LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as https://USER:PASSWORD@HOST:PORT"
@@ -78,13 +80,13 @@ class Connection:
             url = self._trusted_url or variable
         self._registry: str | RegistrySettings | None = url
 
-    def source(self, group_id: str | None = None, **tuning: Any) -> Source:
-        """Returns a new reader, which is a context manager. `tuning` has further arguments for the SDK's consumer."""
+    def source(self, group_id: str | None = None, **tuning: Any) -> AbstractContextManager[RecordSource]:
+        """Returns a new source for a `with` block. `tuning` has further arguments for the SDK's consumer."""
         if self.kafka is None:
             return Source(**self.arguments | tuning | {"group_id": group_id})
         from .kafka_source import KafkaSource
 
-        return cast(Source, KafkaSource(self.kafka, group_id))
+        return KafkaSource(self.kafka, group_id)
 
     def registry(self) -> RegistryClient | None:
         """Returns a client for the schema registry, or None if no registry is known.

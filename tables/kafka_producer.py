@@ -1,4 +1,4 @@
-"""The part of the SDK's `Producer` that `write` uses, for any Kafka broker, on confluent-kafka."""
+"""The `RecordProducer` for any Kafka broker, on confluent-kafka."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from typing import Any, Final
 
 import confluent_kafka as ck
 
+from ..client.structs import Headers
 from ..proto.errors import KafkaError
+from .interfaces import Delivery
 from .kafka_source import klamm_error, klamm_errors
 
 _DEFAULTS: Final = {
@@ -22,8 +24,8 @@ _DEFAULTS: Final = {
 _WAIT_S: Final = 60
 
 
-class Delivery:
-    """The result for one record, which is known after `flush`."""
+class _DeliveryReport:
+    """A `Delivery`, which confluent-kafka calls with the result."""
 
     exception: KafkaError | None = None
 
@@ -33,7 +35,7 @@ class Delivery:
 
 
 class KafkaProducer(AbstractContextManager["KafkaProducer"]):
-    """Raises Klamm's errors."""
+    """A `RecordProducer` with the settings `kafka`."""
 
     def __init__(self, kafka: Mapping[str, Any], transactional_id: str | None, transaction_timeout_ms: int) -> None:
         settings = dict(_DEFAULTS)
@@ -47,8 +49,10 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
     def __exit__(self, *_: object) -> None:
         self._producer.purge()
 
-    def send(self, topic: str, value: Any, key: Any, headers: Any, _: None, timestamp_ms: int | None) -> Delivery:
-        delivery = Delivery()
+    def send(
+        self, topic: str, value: bytes | None, key: bytes | None, headers: Headers | None, *, timestamp_ms: int | None
+    ) -> Delivery:
+        delivery = _DeliveryReport()
         try:
             self._producer.produce(
                 topic, value, key, on_delivery=delivery, timestamp=timestamp_ms or 0, headers=headers

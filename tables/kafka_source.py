@@ -1,4 +1,4 @@
-"""A `Source` for any Kafka broker, on confluent-kafka. Its methods are described in `Source` and `Consumer`.
+"""The `RecordSource` for any Kafka broker, on confluent-kafka.
 
 The positions are kept here, and librdkafka gets them with a new assignment before the next poll: its own `seek` fails
 for a partition that it does not fetch yet.
@@ -16,7 +16,7 @@ import pyarrow as pa
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
-from ..client.structs import EARLIEST, LATEST
+from ..client.structs import EARLIEST, LATEST, Partition
 from ..proto.errors import error_for
 from .raw import from_lists
 
@@ -30,6 +30,7 @@ _FIXED: Final = {
     "group.protocol": "classic",
     "partition.assignment.strategy": "range,roundrobin",  # only an eager assignor allows `assign`
 }
+# These names are public: the underscore marks an error of the client, as opposed to one of a broker.
 _LOCAL_ERRORS: Final[Mapping[int, type[errors.KafkaError]]] = {
     ck.KafkaError._AUTO_OFFSET_RESET: errors.OffsetOutOfRangeError,
     ck.KafkaError._LOG_TRUNCATION: errors.OffsetOutOfRangeError,
@@ -62,7 +63,7 @@ def klamm_errors() -> Iterator[None]:
 
 
 class KafkaSource(AbstractContextManager["KafkaSource"]):
-    """Has the methods of `Source` that scans and sinks use."""
+    """A `RecordSource` with the settings `kafka`. Without a `group_id`, it joins no group."""
 
     def __init__(self, kafka: Mapping[str, Any], group_id: str | None) -> None:
         self.api_timeout_ms = int(kafka.get("socket.timeout.ms", 60_000))
@@ -139,6 +140,11 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         if offsets:
             _checked(self._consumer.commit(offsets=_with_offsets(offsets), asynchronous=False))
 
+    @klamm_errors()
+    def committed(self, partition: TopicPartition) -> int | None:
+        offsets = _checked(self._consumer.committed([ck.TopicPartition(*partition)], self._timeout_s))
+        return None if offsets[partition] < 0 else offsets[partition]
+
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         messages = self._messages(timeout_ms, _BATCH_RECORDS_MAX)
         if not messages:
@@ -157,7 +163,21 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         polled: dict[TopicPartition, list[ConsumerRecord]] = {}
         for message in self._messages(timeout_ms, max_records):
             partition = TopicPartition(message.topic(), message.partition())
-            record = ConsumerRecord(*partition, None, message.offset(), -1, -1, None, None, [], None, -1, -1, -1)
+            record = ConsumerRecord(
+                topic=partition.topic,
+                partition=partition.partition,
+                leader_epoch=None,
+                offset=message.offset(),
+                timestamp=-1,
+                timestamp_type=-1,
+                key=None,
+                value=None,
+                headers=[],
+                checksum=None,
+                serialized_key_size=-1,
+                serialized_value_size=-1,
+                serialized_header_size=-1,
+            )
             polled.setdefault(partition, []).append(record)
         return polled
 
@@ -205,7 +225,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def end_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
         return self._offsets(dict.fromkeys(partitions, LATEST))
 
-    def offsets_for_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, OffsetAndTimestamp | None]:
+    def offsets_for_times(self, timestamps: Mapping[Partition, int]) -> dict[TopicPartition, OffsetAndTimestamp | None]:
+        times = {TopicPartition(*partition): time_ms for partition, time_ms in timestamps.items()}
         return {
             partition: None if offset < 0 else OffsetAndTimestamp(offset, -1, None)
             for partition, offset in self._offsets(times).items()

@@ -16,9 +16,10 @@ from ..client.operations.record_range import END, RecordRange, parse_offset_rang
 from ..proto.errors import OffsetOutOfRangeError
 from .connection import Connection, ConnectionArguments
 from .decoding import Decoder, OnError
+from .interfaces import RecordSource
 from .progress import progress_bar
 from .raw import RAW
-from .source import Ranges, Source, read_ranges
+from .source import Ranges, read_ranges
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
 
@@ -102,7 +103,7 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | Non
             length *= 8
 
 
-def _read_limited(source: Source, ranges: Ranges) -> Iterator[pa.RecordBatch]:
+def _read_limited(source: RecordSource, ranges: Ranges) -> Iterator[pa.RecordBatch]:
     """Reads ranges up to a limit in bytes, because a thousand large records need not fit into memory."""
     size_bytes = 0
     for raw in read_ranges(source, ranges):

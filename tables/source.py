@@ -1,81 +1,119 @@
-"""Where the undecoded records of a topic come from: Klamm's SDK. `kafka_source.py` imitates it for other brokers."""
+"""The `RecordSource` on Klamm's SDK, and the loop that reads ranges of offsets from any source."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
 from operator import attrgetter
-from typing import Any
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..client import Admin, ConfigResource, ConfigResourceType, Consumer
+from ..client import Admin, ConfigResource, ConfigResourceType, ConsumerRebalanceListener
 from ..client.arguments import CommonArguments
+from ..client.batch_consumer import BatchConsumer
 from ..client.consume.collector import without_collector
 from ..client.consume.fetched_records import Polled
-from ..client.operations.reading import POLL_TO_END_MS
-from ..client.structs import Partition
+from ..client.operations.reading import POLL_TO_END_MS, Offsets
+from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from ..proto.build_info import IS_COMPILED
 from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
+from .interfaces import RecordSource
 from .raw import from_lists
 from .raw_reader import RawReader
+
+_DEFAULTS: Final[dict[str, Any]] = {"max_poll_records": 100_000}
+_FIXED: Final[dict[str, Any]] = {
+    "isolation_level": "read_committed",
+    "auto_offset_reset": "none",
+    "enable_auto_commit": False,
+}
 
 Ranges = dict[TopicPartition, tuple[int, int]]
 """For each partition, the first offset and the one after the last."""
 
 
-class Source(Consumer):
-    """A consumer that returns columns. It reads committed records, and never resets or commits an offset by itself."""
+class Source(AbstractContextManager["Source"]):
+    """The `RecordSource` on Klamm's SDK. It takes the arguments of `Consumer`."""
 
     def __init__(self, **arguments: Any) -> None:
-        fixed = {"isolation_level": "read_committed", "auto_offset_reset": "none", "enable_auto_commit": False}
-        super().__init__(**{"max_poll_records": 100_000, **arguments, **fixed})
-        self.api_timeout_ms = self._config.default_api_timeout_ms
+        self._consumer = BatchConsumer(**(_DEFAULTS | arguments | _FIXED))
         self._admin_arguments = {name: arguments[name] for name in arguments.keys() & CommonArguments.__annotations__}
+        self.api_timeout_ms = self._consumer.api_timeout_ms
 
-    def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
-        """Returns the offset of the next record, without a call to the event loop if it is known."""
-        known = self._of_core().of(partition).position
-        return super().position(partition, timeout_ms) if known is None else known
+    def __exit__(self, *exception: Any) -> None:
+        self._consumer.__exit__(*exception)
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
-        """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
         if not IS_COMPILED:
-            return without_collector(partial(_from_records, self.poll(timeout_ms)))
-        fetched = self._of_core().fetched
-        readers: list[RawReader] = []
-
-        def new_reader() -> RawReader:
-            readers[:] = [RawReader()]  # a poll returns after the first reader that finds records
-            return readers[0]
-
-        usual = fetched.new_reader
-        fetched.new_reader = new_reader
-        try:
-            return readers[0].record_batch() if self.poll(timeout_ms) else None
-        finally:
-            fetched.new_reader = usual
+            return without_collector(partial(_from_records, self._consumer.poll(timeout_ms)))
+        reader = self._consumer.poll_into(RawReader, timeout_ms)
+        return None if reader is None else reader.record_batch()
 
     def topic_id(self, topic: str) -> str:
-        """Returns the current id of a topic as a UUID.
-
-        :raises KafkaError: it does not exist
-        """
         with Admin(**self._admin_arguments) as admin:
             return str(admin.describe_topics([topic])[0].topic_id)
 
     def is_compacted(self, topic: str) -> bool:
-        """Returns True if the topic's `cleanup.policy` includes "compact".
-
-        :raises KafkaError: it does not exist
-        """
         with Admin(**self._admin_arguments) as admin:
             (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
         return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in entries)
+
+    def topics(self) -> set[str]:
+        return self._consumer.topics()
+
+    def partitions_for_topic(self, topic: str) -> set[int] | None:
+        return self._consumer.partitions_for_topic(topic)
+
+    def beginning_offsets(self, partitions: Collection[TopicPartition]) -> Offsets:
+        return self._consumer.beginning_offsets(partitions)
+
+    def end_offsets(self, partitions: Collection[TopicPartition]) -> Offsets:
+        return self._consumer.end_offsets(partitions)
+
+    def offsets_for_times(self, timestamps: Mapping[Partition, int]) -> dict[TopicPartition, OffsetAndTimestamp | None]:
+        return self._consumer.offsets_for_times(timestamps)
+
+    def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
+        self._consumer.commit(offsets)
+
+    def committed(self, partition: TopicPartition) -> int | OffsetAndMetadata | None:
+        return self._consumer.committed(partition)
+
+    def assign(self, partitions: Iterable[TopicPartition]) -> None:
+        self._consumer.assign(partitions)
+
+    def assignment(self) -> set[TopicPartition]:
+        return self._consumer.assignment()
+
+    def subscribe(self, topics: Sequence[str], listener: ConsumerRebalanceListener) -> None:
+        self._consumer.subscribe(topics, listener=listener)
+
+    def unsubscribe(self) -> None:
+        self._consumer.unsubscribe()
+
+    def seek(self, partition: TopicPartition, offset: int) -> None:
+        self._consumer.seek(partition, offset)
+
+    def position(self, partition: TopicPartition) -> int:
+        return self._consumer.position(partition)
+
+    def pause(self, *partitions: TopicPartition) -> None:
+        self._consumer.pause(*partitions)
+
+    def resume(self, *partitions: TopicPartition) -> None:
+        self._consumer.resume(*partitions)
+
+    def paused(self) -> set[TopicPartition]:
+        return self._consumer.paused()
+
+    def poll(self, timeout_ms: float, max_records: int) -> Mapping[TopicPartition, Sequence[ConsumerRecord]]:
+        return self._consumer.poll(timeout_ms, max_records)
 
 
 def _from_records(polled: Polled) -> pa.RecordBatch | None:
@@ -88,13 +126,13 @@ def _from_records(polled: Polled) -> pa.RecordBatch | None:
 
 
 def read_ranges(
-    source: Source, ranges: Ranges, advance: Callable[[int], None] = lambda _: None
+    source: RecordSource, ranges: Ranges, advance: Callable[[int], None] = lambda _: None
 ) -> Iterator[pa.RecordBatch]:
     """Reads partitions of one topic, each from its first offset to before its second. No batch is empty.
 
     :param advance: gets the number of offsets that each poll has passed
     :raises OffsetOutOfRangeError: records of a range have been deleted
-    :raises KafkaTimeoutError: no partition has advanced for the source's `default_api_timeout_ms`
+    :raises KafkaTimeoutError: no partition has advanced for the source's `api_timeout_ms`
     """
     positions = {partition: start for partition, (start, end) in ranges.items() if start < end}
     ends = {partition: end for partition, (_, end) in ranges.items()}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from typing import Any, Final, Literal, Unpack
 
@@ -28,6 +28,7 @@ from .connection import Connection, ConnectionArguments
 from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
 from .formats.casts import family, taken
+from .interfaces import RecordProducer
 from .raw import OWN
 from .scanning import scan
 
@@ -125,12 +126,12 @@ def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
             raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
 
 
-def _send(producer: Any, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
+def _send(producer: RecordProducer, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
     """Sends rows, and waits until all are acknowledged. `first` is the number of the first row in the frame."""
     deliveries = []
     try:
         for value, key, headers, timestamp_ms in records.of(rows, first):
-            deliveries.append(producer.send(topic, value, key, headers, None, timestamp_ms))
+            deliveries.append(producer.send(topic, value, key, headers, timestamp_ms=timestamp_ms))
         producer.flush()
     except KafkaError as error:
         _note_failed_row(error, first + len(deliveries), first)
@@ -146,7 +147,7 @@ def _note_failed_row(error: KafkaError, row: int, first: int) -> None:
     error.add_note(f"Row {row} has failed. Other rows from {first} on may have reached the topic.")
 
 
-def _producer(connection: Connection, transactional_id: str | None) -> Any:
+def _producer(connection: Connection, transactional_id: str | None) -> AbstractContextManager[RecordProducer]:
     if connection.kafka is None:
         return Producer(**_PRODUCER | connection.arguments, transactional_id=transactional_id)
     from .kafka_producer import KafkaProducer

@@ -37,7 +37,6 @@ class FetchedRecords:
         :param fetch: makes the fetcher look at the positions again
         :param look_up: looks up the committed offsets of the positions that wait for them
         """
-        self.new_reader: Callable[[], BatchReader] = CursorReader if IS_COMPILED else CodecReader
         self._config = config
         self._assignment = assignment
         self._fetch = fetch
@@ -48,13 +47,14 @@ class FetchedRecords:
         """Returns True if `take` may return records or raise an error."""
         return any(self._is_readable(position, only) for position in list(self._assignment.positions.values()))
 
-    def take(self, caller: Caller, records_max: int, only: Only = ()) -> Polled:
+    def take(self, caller: Caller, records_max: int, only: Only = (), reader: BatchReader | None = None) -> Polled:
         """Returns up to `records_max` raw records, and moves the positions past them.
 
+        :param reader: reads the batches in place of the usual reader, and decides what stands for their records
         :raises KafkaError: a partition cannot be read
         """
         # With the garbage collector running, a poll took 50% longer.
-        return without_collector(partial(self._take, caller, records_max, only, hold=False))
+        return without_collector(partial(self._take, caller, records_max, only, hold=False, reader=reader))
 
     def take_deserialized(
         self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only = ()
@@ -136,10 +136,13 @@ class FetchedRecords:
         """Returns records as `take` does, but the partitions keep them, and the positions stay before them."""
         return without_collector(partial(self._take, caller, records_max, only, hold=True))
 
-    def _take(self, caller: Caller, records_max: int, only: Only, *, hold: bool) -> Polled:
+    def _take(
+        self, caller: Caller, records_max: int, only: Only, *, hold: bool, reader: BatchReader | None = None
+    ) -> Polled:
         polled: Polled = {}
         remaining = records_max
-        reader = self.new_reader()
+        if reader is None:
+            reader = CursorReader() if IS_COMPILED else CodecReader()
         with self._assignment.lock:
             should_fetch = self._ask_for(only)
             for partition, position in list(self._assignment.order.items()):

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, Protocol
 
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ..structs import EARLIEST, LATEST, ConsumerRecord
+from ..structs import EARLIEST, LATEST, ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from .record_range import Position, RecordRange
 from .wording import did_you_mean
 
 if TYPE_CHECKING:
     from ..admin import Admin
-    from ..consumer import Consumer
 
 Offsets = dict[TopicPartition, int]
 
@@ -27,6 +26,40 @@ _POLL_MS: Final = 500
 POLL_TO_END_MS: Final = 50
 """Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
 _POLL_RECORDS_MAX: Final = 5000
+
+
+class RangeConsumer(Protocol):
+    """The methods of `Consumer` that this module uses. The sources of `klamm.tables` have them too."""
+
+    def topics(self) -> set[str]: ...
+
+    def partitions_for_topic(self, topic: str) -> set[int] | None: ...
+
+    def beginning_offsets(self, partitions: Collection[TopicPartition]) -> Offsets: ...
+
+    def end_offsets(self, partitions: Collection[TopicPartition]) -> Offsets: ...
+
+    def offsets_for_times(
+        self, timestamps: Mapping[Partition, int]
+    ) -> dict[TopicPartition, OffsetAndTimestamp | None]: ...
+
+    def committed(self, partition: TopicPartition) -> int | OffsetAndMetadata | None: ...
+
+    def assign(self, partitions: Iterable[TopicPartition]) -> None: ...
+
+    def assignment(self) -> set[TopicPartition]: ...
+
+    def unsubscribe(self) -> None: ...
+
+    def seek(self, partition: TopicPartition, offset: int) -> None: ...
+
+    def position(self, partition: TopicPartition) -> int: ...
+
+    def pause(self, *partitions: TopicPartition) -> None: ...
+
+    def paused(self) -> set[TopicPartition]: ...
+
+    def poll(self, timeout_ms: float, max_records: int) -> Mapping[TopicPartition, Sequence[ConsumerRecord]]: ...
 
 
 def topic_pattern(expressions: Sequence[str]) -> re.Pattern[str]:
@@ -51,7 +84,7 @@ def matching_topics(admin: Admin, pattern: re.Pattern[str]) -> list[str]:
     raise UnknownTopicOrPartitionError("no topic matches; the expression must match the whole name, as in 'orders.*'")
 
 
-def partitions_of(consumer: Consumer, topics: Sequence[str], numbers: Collection[int]) -> list[TopicPartition]:
+def partitions_of(consumer: RangeConsumer, topics: Sequence[str], numbers: Collection[int]) -> list[TopicPartition]:
     """Returns these partitions of each topic, or all.
 
     :raises KafkaError: a topic or a partition does not exist
@@ -69,7 +102,7 @@ def partitions_of(consumer: Consumer, topics: Sequence[str], numbers: Collection
 
 
 def offsets_of_range(
-    consumer: Consumer, partitions: Collection[TopicPartition], wanted: RecordRange
+    consumer: RangeConsumer, partitions: Collection[TopicPartition], wanted: RecordRange
 ) -> tuple[Offsets, Offsets | None]:
     """Returns where a range starts and ends in each partition, within the records that exist now.
 
@@ -93,7 +126,7 @@ def offsets_of_range(
     return offsets_at(wanted.start), None if wanted.end is None else offsets_at(wanted.end)
 
 
-def _before_last_records(consumer: Consumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
+def _before_last_records(consumer: RangeConsumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
     """Returns the offsets of the last `count` records. Not every offset has a record, so this reads back in steps."""
     starts = {name: max(firsts[name], end) for name, end in ends.items()}
     missing = dict.fromkeys(ends, count)
@@ -109,7 +142,7 @@ def _before_last_records(consumer: Consumer, count: int, firsts: Offsets, ends: 
 
 
 def _last_offsets(
-    consumer: Consumer, starts: Offsets, ends: Offsets, counts: Mapping[TopicPartition, int]
+    consumer: RangeConsumer, starts: Offsets, ends: Offsets, counts: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, deque[int]]:
     offsets = {name: deque[int](maxlen=counts[name]) for name in ends}
     consumer.assign(ends)
@@ -123,7 +156,7 @@ def _last_offsets(
 
 
 def read_records(
-    consumer: Consumer,
+    consumer: RangeConsumer,
     ends: Offsets | None,
     on_record: Callable[[ConsumerRecord], object],
     *,
@@ -149,7 +182,7 @@ def read_records(
 
 
 def _pass_on(
-    consumer: Consumer,
+    consumer: RangeConsumer,
     polled: Mapping[TopicPartition, Sequence[ConsumerRecord]],
     ends: Offsets | None,
     on_record: Callable[[ConsumerRecord], object],
@@ -177,7 +210,7 @@ def _pass_on(
     return count
 
 
-def _pause_finished(consumer: Consumer, ends: Offsets) -> bool:
+def _pause_finished(consumer: RangeConsumer, ends: Offsets) -> bool:
     """Stops fetching the partitions that are at their end. Returns True if all are."""
     if assigned := consumer.assignment():
         reading = assigned - consumer.paused()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from harness.waiting import wait_for
@@ -87,6 +88,25 @@ def test_topics_are_described(connect: Callable[..., Any], cluster: LocalCluster
         for ask in (source.topic_id, source.is_compacted, lambda name: partitions_of(source, [name], ())):
             with pytest.raises(errors.UnknownTopicOrPartitionError):
                 ask("missing")
+
+
+def test_the_reader_of_the_compiled_build_gets_the_same_rows(cluster: LocalCluster) -> None:
+    ranges = {FIRST: (0, 8), SECOND: (2, 4)}
+    with Connection(bootstrap_servers=cluster.bootstrap_servers).source(fetch_max_wait_ms=10) as source:
+        with patch("klamm.tables.source.IS_COMPILED", False):
+            expected = rows(source, ranges)
+        with patch("klamm.tables.source.IS_COMPILED", True):
+            assert rows(source, ranges) == expected
+            assert rows(source, {FIRST: (5, 7)}) == []
+    assert len(expected) == 7
+
+
+def test_committed_offsets_are_read_back(connect: Callable[..., Any], request: pytest.FixtureRequest) -> None:
+    with connect(group_id=request.node.name) as source:
+        source.assign([FIRST])
+        assert source.committed(FIRST) is None
+        source.commit({FIRST: 3})
+        assert source.committed(FIRST) == 3
 
 
 @pytest.mark.full

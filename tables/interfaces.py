@@ -1,0 +1,66 @@
+"""What scans, sinks and `write` need from a cluster.
+
+Each interface has one implementation on Klamm's SDK and one on confluent-kafka, and both raise Klamm's errors. Methods
+without a docstring are those of the SDK's `Consumer` and `Producer`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+import pyarrow as pa
+
+from ..client import ConsumerRebalanceListener, KafkaError, TopicPartition
+from ..client.operations.reading import RangeConsumer
+from ..client.structs import Headers
+
+
+class RecordSource(RangeConsumer, Protocol):
+    """Reads committed records as columns. It never resets or commits an offset by itself."""
+
+    @property
+    def api_timeout_ms(self) -> float:
+        """How long to wait for the brokers."""
+
+    def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
+        """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
+
+    def topic_id(self, topic: str) -> str:
+        """Returns the current id of a topic as a UUID.
+
+        :raises KafkaError: it does not exist
+        """
+
+    def is_compacted(self, topic: str) -> bool:
+        """Returns True if the topic's `cleanup.policy` includes "compact".
+
+        :raises KafkaError: it does not exist
+        """
+
+    def subscribe(self, topics: Sequence[str], listener: ConsumerRebalanceListener) -> None: ...
+
+    def resume(self, *partitions: TopicPartition) -> None: ...
+
+    def commit(self, offsets: Mapping[TopicPartition, int]) -> None: ...
+
+
+class Delivery(Protocol):
+    """The result for one record, which is known after `flush`."""
+
+    @property
+    def exception(self) -> KafkaError | None:
+        """Why the record has failed, or None if it is stored."""
+
+
+class RecordProducer(Protocol):
+    """Writes records that are already encoded."""
+
+    def send(
+        self, topic: str, value: bytes | None, key: bytes | None, headers: Headers | None, *, timestamp_ms: int | None
+    ) -> Delivery: ...
+
+    def flush(self) -> None: ...
+
+    def transaction(self) -> AbstractContextManager[object]: ...
