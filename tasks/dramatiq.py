@@ -115,7 +115,17 @@ class _Message(dramatiq.MessageProxy):
         self._held = held
         self.unsent = ""
         """Why a retry or a further message could not be sent, if that has happened."""
+        self.error: BaseException | None = None
         held.add(job)
+
+    def stuff_exception(self, exception: BaseException) -> None:
+        """Keeps the actor's error for `nack`, because Dramatiq has no public way to read it back."""
+        super().stuff_exception(exception)
+        self.error = exception
+
+    def clear_exception(self) -> None:
+        super().clear_exception()
+        self.error = None
 
     def let_go(self) -> Job:
         """Removes the job from those that its consumer holds, and returns it so that it can get its outcome."""
@@ -152,7 +162,7 @@ class _Consumer(dramatiq.Consumer):
             message.let_go().accept()
 
     def nack(self, message: Any) -> None:
-        error = message._exception
+        error = message.error
         message.let_go().reject("failed by a middleware" if error is None else f"{type(error).__name__}: {error}")
 
     def requeue(self, messages: Iterable[Any]) -> None:

@@ -89,6 +89,7 @@ def _rename_imports(file: FileDescriptorProto, new_names: Mapping[str, str]) -> 
 def _run_protoc(folder: Path) -> bool:
     """Runs it in this process, which saves starting Python for each file. It can only report errors on stderr."""
     try:
+        # Importing the public grpc_tools.protoc would add import hooks and a folder of modules to this process.
         protoc = importlib.import_module("grpc_tools._protoc_compiler")
     except ModuleNotFoundError as error:
         raise InvalidSchemaError("Protobuf source text needs grpcio-tools: pip install 'klamm[registry]'") from error

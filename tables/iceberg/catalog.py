@@ -7,7 +7,6 @@ import os
 import re
 import uuid
 import weakref
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +20,7 @@ from sqlalchemy.exc import DBAPIError
 
 from ...schemas.registry_client import RegistryUnavailableError
 from . import SinkError
+from .library_names import set_timeout
 
 NAMESPACE: Final = "default"
 _REQUEST_SECONDS_MAX: Final = 60
@@ -35,7 +35,7 @@ _REFUSALS: Final = (
 def open_catalog(where: str | os.PathLike[str] | Catalog) -> Catalog:
     """Returns the catalog of a folder, or the given one."""
     if isinstance(where, RestCatalog):  # it has no timeout, so a lost response would block the sink forever
-        where._session.request = partial(where._session.request, timeout=_REQUEST_SECONDS_MAX)
+        set_timeout(where, _REQUEST_SECONDS_MAX)
     return where if isinstance(where, Catalog) else FolderCatalog(where)
 
 

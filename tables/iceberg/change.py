@@ -16,13 +16,13 @@ import pyarrow as pa
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.expressions import AlwaysTrue
-from pyiceberg.io.pyarrow import ArrowScan, _dataframe_to_data_files
+from pyiceberg.io.pyarrow import ArrowScan
 from pyiceberg.manifest import DataFile
-from pyiceberg.table import FileScanTask, Table, Transaction
-from pyiceberg.table.snapshots import Operation, Summary
+from pyiceberg.table import DataScan, FileScanTask, Table
 from pyiceberg.table.update import AssertTableUUID, update_table_metadata
 
 from .catalog import file_id
+from .library_names import OpenTransaction, delete_old_metadata, mark_as_replace, write_data_files
 
 _ATTEMPTS: Final = 10
 
@@ -45,11 +45,12 @@ def commit(table: Table, prepare: Callable[[Change], bool]) -> bool:
     raise CommitFailedException(f"other writers were faster {_ATTEMPTS} times")
 
 
-class Change(Transaction):  # type: ignore[misc]
+class Change(OpenTransaction):
     """Updates that the catalog accepts only if the main branch is still where it was when they were staged."""
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
+        self.table = table
         self._staged = table.metadata
         self._applied = 0
 
@@ -59,41 +60,41 @@ class Change(Transaction):  # type: ignore[misc]
 
         It is cached, because pyiceberg copies all snapshots on each access, which would take most of a commit's time.
         """
-        if self._applied < len(self._updates):
-            self._staged = update_table_metadata(self._table.metadata, self._updates)
-            self._applied = len(self._updates)
+        if self._applied < len(self.updates):
+            self._staged = update_table_metadata(self.table.metadata, self.updates)
+            self._applied = len(self.updates)
         return self._staged
 
     def files(self) -> list[FileScanTask]:
         """Returns the table's data files, each with the delete files that apply to it."""
-        return list(self._scan().plan_files())
+        return list(DataScan(self.table_metadata, self.table.io).plan_files())
 
     def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
         """Returns the rows of files, by default with all columns."""
         schema = self.table_metadata.schema().select(*columns) if columns else self.table_metadata.schema()
-        return ArrowScan(self.table_metadata, self._table.io, schema, AlwaysTrue()).to_table(tasks)
+        return ArrowScan(self.table_metadata, self.table.io, schema, AlwaysTrue()).to_table(tasks)
 
     def write(self, rows: pa.Table) -> list[DataFile]:
         """Writes files, which are not yet part of the table."""
-        files = _dataframe_to_data_files(self.table_metadata, rows, self._table.io, file_id(self._table))
-        return list(files) if len(rows) else []
+        if not len(rows):
+            return []
+        return write_data_files(self.table_metadata, rows, self.table.io, file_id(self.table))
 
     def add(self, files: Iterable[DataFile], summary: Mapping[str, str]) -> None:
         """Stages a snapshot with more files, or with none."""
-        self._snapshot(self._append_snapshot_producer(summary), (), files)
+        self._snapshot(self.append_producer(summary), (), files)
 
     def replace(
         self, old: Iterable[FileScanTask], new: Iterable[DataFile], summary: Mapping[str, str], *, same_rows: bool
     ) -> None:
         """Stages a snapshot with other files."""
         producer = self.update_snapshot(summary).overwrite()
-        if same_rows:  # readers of changes skip the operation "replace", which pyiceberg does not offer
-            summarize = producer._summary
-            producer._summary = lambda more: Summary(Operation.REPLACE, **summarize(more).additional_properties)
+        if same_rows:  # readers of changes skip the operation "replace"
+            mark_as_replace(producer)
         self._snapshot(producer, old, new)
 
     def _snapshot(self, producer: Any, old: Iterable[FileScanTask], new: Iterable[DataFile]) -> None:
-        producer.commit_uuid = file_id(self._table)
+        producer.commit_uuid = file_id(self.table)
         for task in old:
             producer.delete_data_file(task.file)
         for file in new:
@@ -105,10 +106,10 @@ class Change(Transaction):  # type: ignore[misc]
 
         :raises CommitFailedException: another writer was faster
         """
-        table = self._table
-        before = self._table.metadata
-        requirements = (*self._requirements, AssertTableUUID(uuid=before.table_uuid))
-        response = table.catalog.commit_table(table, requirements, self._updates)
+        table = self.table
+        before = self.table.metadata
+        requirements = (*self.requirements, AssertTableUUID(uuid=before.table_uuid))
+        response = table.catalog.commit_table(table, requirements, self.updates)
         table.refresh()  # in a folder, this also writes the version hint
         if isinstance(table.catalog, MetastoreCatalog):  # a REST catalog does this itself
-            table.catalog._delete_old_metadata(table.io, before, response.metadata)
+            delete_old_metadata(table, before, response.metadata)

@@ -106,12 +106,8 @@ class Upkeep:
             expired[:] = _expirable(metadata)
             change.set_properties({_LAST_UPKEEP: str(metadata.last_sequence_number)})
             if expired:
-                same = [
-                    AssertRefSnapshotId(ref=name, snapshot_id=ref.snapshot_id) for name, ref in metadata.refs.items()
-                ]
-                is_checked_here = isinstance(self._table.catalog, MetastoreCatalog)
-                change._requirements += (_SameRefs(metadata.refs),) if is_checked_here else tuple(same)
-                change._updates += (RemoveSnapshotsUpdate(snapshot_ids=[snapshot.snapshot_id for snapshot in expired]),)
+                removal = RemoveSnapshotsUpdate(snapshot_ids=[snapshot.snapshot_id for snapshot in expired])
+                change.stage(removal, self._unchanged_refs())
             return True
 
         commit(self._table, prepare)
@@ -120,6 +116,13 @@ class Upkeep:
             used = self._files_of(self._table.snapshots())
             self._contents = {path: content for path, content in self._contents.items() if _name(path) in used}
             self._delete(path for name, path in candidates.items() if name not in used)
+
+    def _unchanged_refs(self) -> list[Any]:
+        """Returns the requirements that no tag or branch has changed since the table was loaded."""
+        refs = self._table.metadata.refs
+        if isinstance(self._table.catalog, MetastoreCatalog):  # it checks them in this process
+            return [_SameRefs(refs)]
+        return [AssertRefSnapshotId(ref=name, snapshot_id=ref.snapshot_id) for name, ref in refs.items()]
 
     def _delete_orphans(self) -> None:
         """Deletes what killed sinks and refused commits have left."""

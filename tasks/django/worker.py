@@ -11,10 +11,10 @@ from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, tas
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
 from django.utils import timezone
-from django.utils.json import normalize_json
 
 from ...client import Job
 from .backend import KlammBackend, import_tasks, update
+from .library_names import normalize_json, set_return_value
 
 
 class Postpone(Exception):
@@ -94,7 +94,7 @@ class Worker:
         self._start(job, result)
         try:
             signals.task_started.send(type(self._backend), task_result=result)
-            update(result, _return_value=_call(result))
+            set_return_value(result, _call(result))
         except Postpone as postponed:
             self._finish(result, TaskResultStatus.READY)
             job.release(delay=postponed.args[0])

@@ -11,6 +11,7 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 
 from ..backend import KlammBackend, encode, parse_time, update
+from ..library_names import RETURN_VALUE
 
 _TIMES = ("started_at", "last_attempted_at", "finished_at")
 
@@ -25,7 +26,7 @@ class StoredResult(models.Model):
     @classmethod
     def store(cls, result: TaskResult) -> None:
         """Writes a result, and replaces its earlier state."""
-        data = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", "_return_value")}
+        data = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
         data["errors"] = [asdict(error) for error in result.errors]
         data["queue"] = result.task.queue_name
         data["message"] = encode(result)

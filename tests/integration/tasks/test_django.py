@@ -82,6 +82,18 @@ def seed(klamm: Kit, task: str, *calls: list[object]) -> None:
     klamm.topic("default").seed(records)
 
 
+def test_django_has_the_private_names_that_klamm_uses(site: Site) -> None:
+    program = """
+from dataclasses import fields
+from django.tasks import TaskResult
+from klamm.tasks.django.library_names import RETURN_VALUE, normalize_json
+
+assert RETURN_VALUE in {field.name for field in fields(TaskResult)}
+assert normalize_json({"pair": (1, 2)}) == {"pair": [1, 2]}
+"""
+    subprocess.run([site.python, "-c", program], cwd=site.folder, check=True)
+
+
 def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
     queue = klamm.queue("default")
     program = (

@@ -1,0 +1,43 @@
+"""pyiceberg still has the private names that tables/iceberg/library_names.py uses."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+
+def parameters(function: Callable[..., Any]) -> list[str]:
+    return list(inspect.signature(function).parameters)
+
+
+def test_a_transaction_has_each_name(tmp_path: Path) -> None:
+    import pyarrow as pa
+    from klamm.tables.iceberg.catalog import FolderCatalog
+
+    transaction = FolderCatalog(tmp_path).create_table("default.t", pa.schema({"n": pa.int64()})).transaction()
+    assert transaction._updates == ()
+    assert transaction._requirements == ()
+    transaction._append_snapshot_producer({}).commit()
+    assert transaction._updates
+    assert transaction._requirements
+    assert parameters(transaction.update_snapshot().overwrite()._summary) == ["snapshot_properties"]
+
+
+def test_functions_take_the_arguments_that_klamm_passes() -> None:
+    from pyiceberg.catalog import MetastoreCatalog
+    from pyiceberg.io.pyarrow import _dataframe_to_data_files
+
+    assert parameters(_dataframe_to_data_files)[:4] == ["table_metadata", "df", "io", "write_uuid"]
+    assert parameters(MetastoreCatalog._delete_old_metadata) == ["io", "base", "metadata"]
+
+
+def test_a_rest_catalog_has_a_session() -> None:
+    from pyiceberg.catalog.rest import RestCatalog
+
+    assert "self._session." in inspect.getsource(RestCatalog.commit_table)
