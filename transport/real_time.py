@@ -1,8 +1,4 @@
-"""Clocks that go on while a test has stopped or moved those of the module `time`, with freezegun or time-machine.
-
-This is the only module that uses private names of freezegun. tests/unit/transport/test_freezegun_names.py fails if one
-is gone.
-"""
+"""Clocks that go on while a test has stopped or moved those of the module `time`, with freezegun or time-machine."""
 
 from __future__ import annotations
 
@@ -11,7 +7,8 @@ import time
 from types import BuiltinFunctionType
 from typing import Any, Final
 
-_FREEZEGUN_MODULE: Final = "freezegun.api"
+from .freezegun_names import is_stand_in
+
 _CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "CLOCK_MONOTONIC", None))
 """The clock behind `time.monotonic`, on macOS and elsewhere. Windows has neither name."""
 
@@ -19,7 +16,7 @@ _CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "
 def monotonic_ns() -> int:
     """Returns `time.monotonic_ns()` of the real clock."""
     clock = time.monotonic_ns  # any other stand-in, such as the simulator's, is meant to be used
-    if sys.platform != "win32" and _CLOCK_ID is not None and getattr(clock, "__module__", "") == _FREEZEGUN_MODULE:
+    if sys.platform != "win32" and _CLOCK_ID is not None and is_stand_in(clock):
         return time.clock_gettime_ns(_CLOCK_ID)
     return clock()
 
@@ -44,14 +41,6 @@ def is_wall_time_faked() -> bool:
     It adds that to `time.time()` and compares the sum with the real clock, so the call would end at once or never.
     """
     return not isinstance(time.time, BuiltinFunctionType) or _time_machine() is not None
-
-
-def real_datetime_class(current: type) -> type:
-    """Returns the real class `datetime` if `current` is freezegun's stand-in, and otherwise `current`."""
-    if current.__module__ != _FREEZEGUN_MODULE:
-        return current
-    real: type = sys.modules[_FREEZEGUN_MODULE].real_datetime
-    return real
 
 
 def _time_machine() -> Any:

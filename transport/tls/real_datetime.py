@@ -6,7 +6,7 @@ import datetime
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from ..real_time import real_datetime_class
+from ..freezegun_names import is_stand_in, real_datetime_class
 
 
 @contextmanager
@@ -17,11 +17,10 @@ def real_datetime() -> Iterator[None]:
     every real datetime for the rest of the process.
     """
     stand_in = datetime.datetime
-    real = real_datetime_class(stand_in)
-    if real is stand_in:
+    if not is_stand_in(stand_in):
         yield
         return
-    vars(datetime)["datetime"] = real
+    vars(datetime)["datetime"] = real_datetime_class()
     try:
         yield
     finally:

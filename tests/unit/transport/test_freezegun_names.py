@@ -1,4 +1,4 @@
-"""The installed version of freezegun has the private names that transport/real_time.py uses."""
+"""The installed version of freezegun has the private names that Klamm uses."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import datetime
 import time
 
 import pytest
-from klamm.transport.real_time import real_datetime_class
+from klamm.transport.freezegun_names import is_stand_in, real_datetime_class
 
 
 @pytest.mark.slow
@@ -15,6 +15,6 @@ def test_the_stand_ins_of_freezegun_are_recognized() -> None:
 
     real = datetime.datetime
     with freezegun.freeze_time("2000-01-01"):
-        assert datetime.datetime is not real
-        assert real_datetime_class(datetime.datetime) is real
-        assert time.monotonic_ns.__module__ == "freezegun.api"
+        assert is_stand_in(datetime.datetime)
+        assert real_datetime_class() is real
+        assert is_stand_in(time.monotonic_ns)
