@@ -9,6 +9,7 @@ import _socket
 import asyncio
 import inspect
 import logging
+import re
 import threading
 from importlib import import_module
 from multiprocessing import util
@@ -16,11 +17,22 @@ from pathlib import Path
 
 import pytest
 import uvicorn
+from harness.repository import ROOT
+from klamm.cli.commands import CommandLineError
 from klamm.client.network.loop_thread import is_mine
 from klamm.cluster.process import log_format
 from klamm.console import app
 from klamm.transport.uvicorn_names import H11Protocol, ServerState
 from starlette.applications import Starlette
+from typer.core import TyperGroup
+
+
+def test_the_files_of_the_inventory_exist() -> None:
+    guide = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
+    inventory = guide.partition("### Private names")[2].partition("\n## ")[0]
+    paths = re.findall(r"`([\w/]+\.py)` \|$", inventory, re.MULTILINE)
+    assert paths
+    assert [path for path in paths if not (ROOT / path).is_file()] == []
 
 
 @pytest.mark.parametrize(
@@ -41,6 +53,14 @@ def test_chartkick_has_its_copy_of_chart_js() -> None:
 
 def test_grpcio_has_the_logger_whose_records_are_limited() -> None:
     assert import_module(log_format._GRPC_LOGGER)._LOGGER is logging.getLogger(log_format._GRPC_LOGGER)
+
+
+def test_typer_has_the_errors_and_groups_of_click() -> None:
+    assert {"parse_args", "invoke", "resolve_command", "format_commands"} <= set(dir(TyperGroup))
+    assert CommandLineError.__name__ == "ClickException"
+    with pytest.raises(CommandLineError) as raised:
+        TyperGroup(name="klamm").make_context("klamm", ["--unknown"])
+    assert raised.value.option_name == "--unknown"
 
 
 def test_uvicorn_has_its_protocol_and_server_state() -> None:
