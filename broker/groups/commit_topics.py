@@ -7,7 +7,7 @@ are not older than the commit.
 
 An epoch below the topic's first one is ambiguous. The sender may have read a deleted topic, and its offset would make
 the group skip records of the new one. Or it has made the epoch up, as programs do that always send 0. So an offset is
-refused only if the deleted topic can have had its epoch, and the sender was already a member when that was deleted.
+refused only if a deleted topic can have had its epoch, and the sender was already a member when that was deleted.
 Every other offset is stored. None is acknowledged without being stored (rule 21).
 """
 
@@ -30,7 +30,8 @@ from .group_request import OffsetCommitRequest, OffsetToCommit
 logger = logging.getLogger(__name__)
 
 DELETIONS_MAX: Final = 1_000
-"""How many deleted topics are remembered. Commits for the names of earlier ones are stored, as in Kafka."""
+"""How many names of deleted topics are remembered. Commits for earlier ones are stored, as in Kafka."""
+_DELETIONS_PER_NAME_MAX: Final = 10
 _UNNOTICED_MS: Final = 5 * 60 * 1000
 """The longest time for which consumers do not notice that a topic was deleted: the default of metadata.max.age.ms."""
 _LOOKS: Final = 5
@@ -39,7 +40,7 @@ _LOOK_MS: Final = 20
 
 
 class _Deletion(NamedTuple):
-    """The latest deletion of a topic with some name."""
+    """The deletion of one topic."""
 
     number: int  # topics that were deleted together share it
     time_ms: int  # monotonic
@@ -54,7 +55,7 @@ class CommitTopics:
         self._image = image
         self._refresh = refresh
         self._deletion_count = 0
-        self._deletions: dict[str, _Deletion] = {}  # by the topic's name, oldest first
+        self._deletions: dict[str, list[_Deletion]] = {}  # by the topic's name, oldest first
         # By group id and member id: the number of the first deletion that happened during the membership.
         self._member_since: dict[tuple[str, str], int] = {}
 
@@ -87,8 +88,9 @@ class CommitTopics:
         number = self._deletion_count
         now_ms = self._clock.monotonic_ms()
         for topic in topics:
-            self._deletions.pop(topic.name, None)
-            self._deletions[topic.name] = _Deletion(number, now_ms, topic.partitions[0].first_leader_epoch)
+            deletions = self._deletions.pop(topic.name, [])
+            deletions.append(_Deletion(number, now_ms, topic.partitions[0].first_leader_epoch))
+            self._deletions[topic.name] = deletions[-_DELETIONS_PER_NAME_MAX:]
         for name in list(self._deletions)[:-DELETIONS_MAX]:
             del self._deletions[name]
         members = [
@@ -131,22 +133,25 @@ class CommitTopics:
         """Returns an offset that was not refused as it is stored.
 
         A consumer that finds a leader epoch from before the topic's creation goes back to the first record (KIP-320).
-        That is right for an epoch of the deleted topic, but not for a made-up one, which is stored as unknown. 0 counts
+        That is right for an epoch of the previous topic. Any other may be made up, and is stored as unknown. 0 counts
         as made up: Sarama 1.41 to 1.42.0 sends it, and so do programs that leave out franz-go's `EpochOffset.Epoch`.
         """
         if not self._precedes_topic(offset):
             return offset
-        if offset.leader_epoch != 0 and self._deletion_with_epoch_of(offset) is not None:
+        deletion = self._deletion_with_epoch_of(offset)
+        if offset.leader_epoch != 0 and deletion is not None and deletion is self._deletions[offset.topic][-1]:
             return offset
         # client case: leader-epoch-0
         return replace(offset, leader_epoch=None)
 
     def _deletion_with_epoch_of(self, offset: OffsetToCommit) -> _Deletion | None:
-        """Returns the deletion of the previous topic of this name, if that topic can have had the offset's epoch."""
-        deletion = self._deletions.get(offset.topic)
-        if deletion is None or offset.leader_epoch is None or offset.leader_epoch < deletion.first_leader_epoch:
+        """Returns the deletion of the earlier topic of this name that can have had the offset's epoch, if any."""
+        if offset.leader_epoch is None or not self._precedes_topic(offset):
             return None
-        return deletion if self._precedes_topic(offset) else None
+        for deletion in reversed(self._deletions.get(offset.topic, [])):
+            if deletion.first_leader_epoch <= offset.leader_epoch:
+                return deletion
+        return None
 
     def _precedes_topic(self, offset: OffsetToCommit) -> bool:
         """Returns True if the offset's leader epoch is below the first one of its partition, which must exist."""

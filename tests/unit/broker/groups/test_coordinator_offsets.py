@@ -564,6 +564,20 @@ def test_a_leader_epoch_that_the_deleted_topic_never_had_is_stored_as_unknown(ep
     run(scenario)
 
 
+@pytest.mark.parametrize("epoch", [0, 2])
+def test_an_offset_is_refused_after_its_topic_was_replaced_twice(epoch: int) -> None:
+    """That happens if a client creates the topic by using it, and the operator deletes it again."""
+
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        member = await join_as(under_test, "classic")
+        await create_again(under_test, first_epoch=3)
+        await create_again(under_test, first_epoch=5)
+        assert await commit_5(under_test, member, epoch) is ErrorCode.OFFSET_OUT_OF_RANGE
+        assert await committed(under_test) == {}
+
+    run(scenario)
+
+
 def test_only_the_latest_deletions_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         member = await join_as(under_test, "classic")
