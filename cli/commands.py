@@ -56,9 +56,8 @@ class LazyCommand(TyperCommand):
         """Imports the module, and returns the real command."""
         module, _, attribute = self._target.partition(":")
         target = getattr(import_module(f".{module}", __package__), attribute)
-        parent = typer.Typer(
-            add_completion=False, rich_markup_mode=None
-        )  # its commands inherit the plain style of help
+        # The parent's commands inherit its plain style of help.
+        parent = typer.Typer(add_completion=False, rich_markup_mode=None)
         if isinstance(target, typer.Typer):
             parent.add_typer(target, name=self.name, help=self.help)
         else:

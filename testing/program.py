@@ -53,7 +53,11 @@ class Program:
         end_sessions: Callable[[int], object],
         fault_hits: Callable[[], int],
     ) -> None:
-        """Users call `klamm.run`. `end_sessions` gets the pid of a dead process; `fault_hits` counts all faults."""
+        """Prepares a program without starting it. Users call `klamm.run` instead.
+
+        :param end_sessions: gets the pid of a dead process
+        :param fault_hits: counts the hits of all faults
+        """
         if callable(command):
             raise TypeError('klamm.run starts a process: give it a command like ["python", "app.py"], not a function')
         self._command = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]

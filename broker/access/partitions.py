@@ -234,7 +234,7 @@ class ClientPartitions:
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """Returns None if the outcomes of `read` can be sent at once.
 
-        Otherwise a future that is done when to `read` again.
+        Otherwise it returns a future, which is done when it is time to `read` again.
         """
         return self._replicas.reader.wait_for_records(fetch, outcomes)
 

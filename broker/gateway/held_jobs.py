@@ -75,7 +75,7 @@ class HeldJobs:
             del self._ids[held.record]
 
     def take_back(self, jobs: Sequence[Job]) -> None:
-        """Returns jobs that have ids, but were never sent."""
+        """Gives back jobs that have ids, but were never sent."""
         by_source = defaultdict(list)
         for job in jobs:
             if job.id in self._held:

@@ -98,7 +98,7 @@ class JobSource:
             session.link.tell(request)
 
     def give_back(self, jobs: Sequence[Job]) -> None:
-        """Returns jobs that the client has not seen. Their delivery does not count."""
+        """Gives back jobs that the client has not seen. Their delivery does not count."""
         if self._session is not None:  # otherwise the next session does not keep them
             request = ForwardedRequest(acknowledge=ForwardedRequest.Acknowledge(session_id=self._session.session_id))
             for record in (job.record for job in jobs):

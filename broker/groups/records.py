@@ -218,7 +218,7 @@ def is_known_offset_value(value: bytes) -> bool:
 
 
 def parse_offset_value(value: bytes) -> OffsetValue:
-    """Versions 0 to 4.
+    """Parses a committed offset of version 0 to 4.
 
     :raises WireError: the bytes are malformed
     """
@@ -250,7 +250,7 @@ def parse_topic_id(data: bytes) -> TopicId:
 
 
 def parse_group_metadata(value: bytes) -> GroupMetadata:
-    """Versions 0 to 4.
+    """Parses a classic group's metadata of version 0 to 4.
 
     :raises WireError: the bytes are malformed
     """

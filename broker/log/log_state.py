@@ -254,9 +254,8 @@ class LogState:
     def log_was_emptied(self) -> None:
         """Forgets what was known about the old records. Gaps stay allowed, because the next records may have some."""
         stored = self.stored
-        if (
-            stored.cleaned_by > 0
-        ):  # or a power cut could bring back removed segments, and nothing would explain their gaps
+        # Without the sync, a power cut could bring back removed segments, and nothing would explain their gaps.
+        if stored.cleaned_by > 0:
             self._storage.file_system.sync_folder(self._storage.directory)
         emptied = stored._replace(
             generation=stored.generation + 1,

@@ -172,7 +172,7 @@ class ConsumerBase:
         self._of_core().set_paused(partitions, True)
 
     def resume(self, *partitions: Partition) -> None:
-        """Returns records of these partitions again."""
+        """Lets polls return records of these partitions again."""
         self._of_core().set_paused(partitions, False)
 
     def paused(self) -> set[TopicPartition]:

@@ -92,9 +92,8 @@ class Leaderless:
         choice = self.choose()
         if isinstance(choice, Wait) or choice.has_complete_replica or choice.is_unclean:
             return choice
-        awaited = self._awaited(
-            even_leaving=True
-        )  # it may have the only complete log, and reports that after its restart
+        # A replica that is leaving may have the only complete log, and reports that after its restart.
+        awaited = self._awaited(even_leaving=True)
         if not awaited or self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
             return choice
         return Wait(Reason.NONE_COMPLETE, awaited, self.timeout_ms)

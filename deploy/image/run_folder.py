@@ -23,9 +23,8 @@ FIRST_CONTROLLERS: Final = "first-controllers"
 GRPC_ADDRESS: Final = "grpc-address"  # for the command `klamm` in root/opt/kafka/bin
 REGISTRY_URL: Final = "registry-url"  # also for that command
 _FIRST_USERS: Final = "first-users"
-FOLDER: Final = Path(
-    os.environ.get("KLAMM_RUN_FOLDER") or RUN_FOLDER
-)  # tests run the image's programs without a container
+# The variable lets tests run the image's programs without a container.
+FOLDER: Final = Path(os.environ.get("KLAMM_RUN_FOLDER") or RUN_FOLDER)
 
 
 def write(name: str, text: str) -> Path:

@@ -140,9 +140,8 @@ def _row(settings: Mapping[str, str], *, has_others: bool) -> Row | None:
 
 def _signs_of_others(settings: Mapping[str, str], hostname: str) -> list[str]:
     signs = [f"{name}={settings[name]}" for name in _REPLICA_COUNTS if settings.get(name, "1") != "1"]
-    if pod := _POD.search(
-        settings.get("advertised.listeners", "")
-    ):  # a StatefulSet counts from 0, whatever the ids are
+    # A StatefulSet counts from 0, whatever the ids are.
+    if pod := _POD.search(settings.get("advertised.listeners", "")):
         return signs if pod[2] == "0" else [*signs, f"the host name {pod[1]}"]
     broker_id = settings.get("broker.id") or settings.get("node.id", "-1")
     if broker_id == "-1":  # ZooKeeper chose the ids, so only their names tell the brokers apart

@@ -51,9 +51,8 @@ def show_arguments(arguments: Sequence[str], environment: Mapping[str, str]) -> 
     shown = b"".join(os.fsencode(argument) + b"\0" for argument in arguments)
     environment_at = len(shown)
     shown += b"".join(os.fsencode(f"{name}={value}") + b"\0" for name, value in environment.items())
-    memory = mmap.mmap(
-        -1, len(shown) + 1, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
-    )  # the kernel reads no other kind
+    # The kernel reads the arguments from no other kind of memory.
+    memory = mmap.mmap(-1, len(shown) + 1, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
     memory.write(shown)
     _shown.append(memory)
     start = ctypes.addressof(ctypes.c_char.from_buffer(memory))

@@ -63,7 +63,7 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
 
 
 def codec(schema: Schema, message: str = "") -> JsonCodec:
-    """Records are JSON in UTF-8. They are validated in both directions."""
+    """Returns a codec for records that are JSON in UTF-8. It validates them in both directions."""
     document = Document(schema)
     return JsonCodec(load(document, document.likely_draft), document.name)
 

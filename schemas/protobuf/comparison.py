@@ -178,7 +178,7 @@ def _key(field: Any) -> str:
 
 
 def _numbers(path: str, old: dict[str, int], new: dict[str, int], reserved: list[range]) -> Iterator[Difference]:
-    """Records have numbers, not names: a number that changes its owner changes the meaning of data."""
+    """Yields a hazard for each number that has changed or was reserved, because records hold numbers, not names."""
     for name, number in new.items():
         if old.get(name, number) != number:
             problem = f"changed its number from {old[name]} to {number}, so its data is lost or taken for another's"

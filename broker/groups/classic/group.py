@@ -449,7 +449,7 @@ class ClassicGroup:
         return self.state is GroupState.STABLE and self.protocol_type == CONSUMER_PROTOCOL_TYPE
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """Returns True for every topic if the subscriptions of a consumer group cannot be read (KIP-496)."""
+        """Returns True if a consumer subscribes to the topic, or if the subscriptions cannot be read (KIP-496)."""
         rebalance = self._rebalance
         if rebalance.protocol_type != CONSUMER_PROTOCOL_TYPE:
             return False
