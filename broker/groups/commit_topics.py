@@ -135,8 +135,11 @@ class CommitTopics:
         A consumer that finds a leader epoch from before the topic's creation goes back to the first record (KIP-320).
         That is right for an epoch of the previous topic. Any other may be made up, and is stored as unknown. 0 counts
         as made up: Sarama 1.41 to 1.42.0 sends it, and so do programs that leave out franz-go's `EpochOffset.Epoch`.
+
+        An epoch that is still unknown after `knows` is made up too, or is from another cluster. The next consumer would
+        wait for a leader with that epoch.
         """
-        if not self._precedes_topic(offset):
+        if not self._precedes_topic(offset) and not self._is_behind([offset]):
             return offset
         deletion = self._deletion_with_epoch_of(offset)
         if offset.leader_epoch != 0 and deletion is not None and deletion is self._deletions[offset.topic][-1]:

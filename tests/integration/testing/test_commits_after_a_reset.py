@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from klamm import client
 from klamm.testing import Kit
 
 pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings]
@@ -33,3 +34,11 @@ def test_a_commit_with_leader_epoch_0_is_stored_in_each_run(klamm: Kit, protocol
             (committed,) = consumer.committed([TopicPartition("orders", offsets[0].partition)], TIMEOUT_S)
             assert committed.offset == 1
         klamm.reset()
+
+
+def test_a_commit_with_a_leader_epoch_from_the_future_does_not_stall_the_next_consumer(klamm: Kit) -> None:
+    klamm.topic("orders", partitions=1).seed([b"first", b"second"])
+    with client.Consumer(group_id="billing") as tool:
+        tool.commit({client.TopicPartition("orders", 0): client.OffsetAndMetadata(1, "", 1_000_000)})
+    with client.Consumer("orders", group_id="billing", consumer_timeout_ms=TIMEOUT_S * 1000) as consumer:
+        assert next(consumer).value == b"second"

@@ -519,7 +519,7 @@ async def commit_5(
 
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("protocol", ["classic", "consumer", None])
-@pytest.mark.parametrize(("epoch", "stored_epoch"), [(0, None), (2, 2), (3, 3)])
+@pytest.mark.parametrize(("epoch", "stored_epoch"), [(0, None), (2, 2), (3, 3), (99, None)])
 def test_rule_21_a_commit_is_stored_if_its_sender_was_no_member_when_the_topic_was_deleted(
     epoch: int, stored_epoch: int | None, protocol: str | None, in_transaction: bool
 ) -> None:
