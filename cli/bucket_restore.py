@@ -28,7 +28,7 @@ def local_cluster_to_restore(
     if brokers is not None and not 1 <= brokers <= 100:
         fail("--brokers must be 1 to 100", code=2)
     wanted = UpOptions(brokers, None, None, None, None, None, False, secure)
-    wanted = replace(wanted, settings=read_settings(settings), bucket=read_bucket(url))
+    wanted = replace(wanted, settings=read_settings(settings), bucket=read_bucket(url, "source"))
     if is_new := not exists(folder):
         check_new_folder(folder)
         check_no_nodes(folder)

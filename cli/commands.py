@@ -83,6 +83,8 @@ class Commands(TyperGroup):
         """Accepts `--create` for the command `create`, as Kafka's tools have it, and --profile before the command."""
         if ctx.parent is None and args[:1] == ["version"]:
             args = ["--version", *args[1:]]
+        if args[:1] == ["help"]:
+            args = [*args[1:2], "--help"]  # further words could make `run` start a program
         if args and args[0].partition("=")[0] == "--profile" and "--" not in args:
             count = 1 if "=" in args[0] else 2
             args = [*args[count:], *args[:count]]

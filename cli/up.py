@@ -236,13 +236,13 @@ def read_settings(texts: list[str] | None) -> SortedSettings:
     return settings
 
 
-def read_bucket(text: str | None) -> bool | str:
-    """Reads the value of --bucket, which is empty if the option stands alone."""
+def read_bucket(text: str | None, parameter: str = "--bucket") -> bool | str:
+    """Reads the URL of a bucket, which is empty if --bucket stands alone. An error names `parameter`."""
     try:
         if text:
             BucketUrl.parse(text)
     except ValueError as error:
-        raise typer.BadParameter(str(error), param_hint="--bucket") from None
+        raise typer.BadParameter(str(error), param_hint=parameter) from None
     return text or text is not None
 
 

@@ -19,6 +19,13 @@ def test_a_wrong_value_is_named_and_leaves_no_cluster(option: str, tmp_path: Pat
     assert not list(tmp_path.rglob("*.properties"))
 
 
+def test_a_wrong_url_is_not_blamed_on_an_option_of_another_command(tmp_path: Path) -> None:
+    refused = run_klamm("restore", "ftp://host/bucket", folder=tmp_path, is_known=True)
+    assert refused.returncode == 2
+    assert "s3://" in refused.stderr
+    assert "--bucket" not in refused.stderr
+
+
 @pytest.mark.parametrize("command", ["recover", "restore"])
 def test_the_image_runs_the_command_on_its_own_node(command: str, tmp_path: Path) -> None:
     url = tmp_path.as_uri()

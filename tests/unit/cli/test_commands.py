@@ -78,3 +78,9 @@ def test_every_command_with_json_output_or_servers_takes_the_other_spelling() ->
 
 def test_version_is_also_a_command() -> None:
     assert run_klamm("version", is_known=True).stdout == run_klamm("--version", is_known=True).stdout != ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", [(), ("topics",)])
+def test_help_is_also_a_command(words: tuple[str, ...]) -> None:
+    assert run_klamm("help", *words, is_known=True).stdout == run_klamm(*words, "--help", is_known=True).stdout != ""
