@@ -139,13 +139,21 @@ class CommitTopics:
         An epoch that is still unknown after `knows` is made up too, or is from another cluster. The next consumer would
         wait for a leader with that epoch.
         """
-        if not self._precedes_topic(offset) and not self._is_behind([offset]):
-            return offset
-        deletion = self._deletion_with_epoch_of(offset)
-        if offset.leader_epoch != 0 and deletion is not None and deletion is self._deletions[offset.topic][-1]:
+        if not self._has_made_up_epoch(offset):
             return offset
         # client case: leader-epoch-0
         return replace(offset, leader_epoch=None)
+
+    def _has_made_up_epoch(self, offset: OffsetToCommit) -> bool:
+        if not self._precedes_topic(offset):
+            return self._is_behind([offset])
+        if offset.leader_epoch == 0:
+            return True
+        deletions = self._deletions.get(offset.topic)
+        if deletions is None:
+            # This broker may have started after the deletion. Reading records twice is better than skipping them.
+            return False
+        return self._deletion_with_epoch_of(offset) is not deletions[-1]
 
     def _deletion_with_epoch_of(self, offset: OffsetToCommit) -> _Deletion | None:
         """Returns the deletion of the earlier topic of this name that can have had the offset's epoch, if any."""

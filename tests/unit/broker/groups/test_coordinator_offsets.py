@@ -587,6 +587,9 @@ def test_only_the_latest_deletions_are_remembered(monkeypatch: pytest.MonkeyPatc
         for topics in ({"t": 3, "other": 1}, {"t": 3}):
             await under_test.metadata(topics, {"t": under_test.image.topics["t"].topic_id})
         assert await commit_5(under_test, member, epoch=2) is NONE
+        # The epoch stays, so that the next consumer notices the new topic instead of skipping its first records.
+        (fetched,) = (await under_test.coordinator.fetch_offsets(fetch_request("g", ("t", 0)))).offsets
+        assert (fetched.offset, fetched.leader_epoch) == (5, 2)
 
     monkeypatch.setattr("klamm.broker.groups.commit_topics.DELETIONS_MAX", 1)
     run(scenario)
