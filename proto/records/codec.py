@@ -8,6 +8,7 @@ epoch and sequence, which are known only when a batch is sent, and may change be
 from __future__ import annotations
 
 import struct
+import sys
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
@@ -31,6 +32,11 @@ from .batch import (
 )
 from .compression import lz4_library
 from .scan import scan_records
+
+if sys.version_info >= (3, 14):  # the codec then reads zstd with the standard library
+    from compression.zstd import ZstdError
+else:
+    ZstdError = cramjam.DecompressionError
 
 _LENGTH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")
@@ -213,6 +219,7 @@ _DECODE_ERRORS: Final = (
     zlib.error,
     struct.error,
     cramjam.DecompressionError,
+    ZstdError,
 )
 
 
