@@ -28,6 +28,8 @@ _EXTRA: Final = "_extra"
 """The field for all properties that an open schema allows but does not name, as JSON text."""
 _FAST_RECORDS_MIN: Final = 8
 _INFERRED_FIELDS_MAX: Final = 1000
+_TEXT_DEPTH_MAX: Final = 400
+"""Python's own limit on recursion would refuse different records in each version."""
 _NUMBERS: Final = ("integer", "number")
 _quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
@@ -180,11 +182,14 @@ def _parse(data: bytes, path: str) -> Any:
         raise InvalidRecordError(f"{path} is not UTF-8, is nested too deeply, or has a huge number") from None
 
 
-def _dump(value: Any) -> str:
+def _dump(value: Any, depth: int = 0) -> str:
+    if depth > _TEXT_DEPTH_MAX:
+        raise InvalidRecordError(f"a JSON value has more than {_TEXT_DEPTH_MAX} levels")
     if isinstance(value, dict):
-        return "{" + ",".join([f"{_dump(str(name))}:{_dump(member)}" for name, member in value.items()]) + "}"
+        members = [f"{_dump(str(name))}:{_dump(member, depth + 1)}" for name, member in value.items()]
+        return "{" + ",".join(members) + "}"
     if isinstance(value, list):
-        return f"[{','.join(map(_dump, value))}]"
+        return "[" + ",".join([_dump(element, depth + 1) for element in value]) + "]"
     if type(value) in (int, Decimal):
         return str(value)
     return _quote(value).encode(errors="backslashreplace").decode()  # half of a surrogate pair becomes its escape again
