@@ -90,6 +90,7 @@ class Worker:
                     return bool(response.status < 300)
             except urllib.error.HTTPError as error:
                 assert error.code in (404, 409, 500, 503), error.read()  # it is starting, or its group rebalances
+                error.close()
             except OSError:
                 pass  # it does not listen yet
             return False

@@ -110,6 +110,7 @@ def test_a_killed_broker_shows(cluster: LocalCluster) -> None:
         try:
             return read(ready) == "ready\n"
         except urllib.error.HTTPError as error:
+            error.close()
             assert error.code == 503
             return False
 

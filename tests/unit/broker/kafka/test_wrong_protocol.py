@@ -103,7 +103,8 @@ def test_a_browser_gets_a_page() -> None:
         with pytest.raises(urllib.error.HTTPError) as refused:
             await asyncio.to_thread(urllib.request.urlopen, f"http://{HOST}:{served.port}/", timeout=30)
         assert refused.value.code == 400
-        assert b"this port is for Kafka clients" in refused.value.read()
+        with refused.value as response:
+            assert b"this port is for Kafka clients" in response.read()
 
     run(test)
 
