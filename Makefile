@@ -40,7 +40,8 @@ $(VENV)/.run: pyproject.toml | $(BIN)/python
 	@touch $@
 
 # Unlike pip, uv compiles no bytecode by default. The workers of the first test run would then each compile the same modules.
-$(VENV)/.test $(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
+# The quick tests import so few of them that compiling all would take longer.
+$(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
 
 $(VENV)/.test: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies of the quick tests"
