@@ -159,12 +159,15 @@ $(VENV)/.docs: pyproject.toml | $(BIN)/python
 
 # The site brings the script that draws its diagrams, so that its readers' browsers ask no other server.
 MERMAID_VERSION := 11.17.2
+MERMAID_SHA256 := 581ed7d74bd9048d0e3a91363927d72ef22942d7722546b27f7cc29e35390eb8
 MERMAID := $(VENV)/mermaid-$(MERMAID_VERSION).min.js
 MKDOCS = PATH="$(abspath $(BIN)):$$PATH" MERMAID_SCRIPT=$(MERMAID) NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs
 
 $(MERMAID): | $(BIN)/python
 	@if command -v npm >/dev/null; then cd $(VENV) && packed=$$(npm pack --loglevel error mermaid@$(MERMAID_VERSION)) && \
-	  tar -xzOf $$packed package/dist/mermaid.min.js > mermaid.part && mv mermaid.part $(notdir $@) && rm $$packed; \
+	  tar -xzOf $$packed package/dist/mermaid.min.js > mermaid.part && rm $$packed && \
+	  echo "$(MERMAID_SHA256)  mermaid.part" | $$(command -v sha256sum || echo shasum -a 256) -c - && \
+	  mv mermaid.part $(notdir $@); \
 	else echo "There is no npm to get Mermaid, so the site will show the text of its diagrams."; fi
 
 docs: $(VENV)/.docs $(MERMAID)  ## update the generated pages, and build the site in build/site; SERVE=1 shows it at http://127.0.0.1:8000 while you write

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -63,3 +65,27 @@ def test_uv_installs_from_the_index_of_pip_or_else_pip_installs(
     variables = {"PATH": f"{tmp_path / 'tools'}:{os.environ['PATH']}"}
     subprocess.run(["make", "-f", str(MAKEFILE), ".venv/.run"], cwd=tmp_path, env=variables, check=True)
     assert (tmp_path / "calls").read_text(encoding="utf-8").splitlines() == calls
+
+
+def test_mermaid_is_taken_only_with_its_digest(tmp_path: Path) -> None:
+    npm = tmp_path / ".venv" / "bin" / "npm"
+    npm.parent.mkdir(parents=True)
+    npm.write_text(
+        "#!/bin/sh\nmkdir -p package/dist; : > package/dist/mermaid.min.js; tar -czf m.tgz package; echo m.tgz"
+    )
+    npm.chmod(0o755)
+    script = ".venv/mermaid-1.min.js"
+    command = ["make", "-f", str(MAKEFILE), "-o", ".venv/bin/python", "MERMAID_VERSION=1", script]
+    variables = {"PATH": f"{npm.parent}:{os.environ['PATH']}"}
+
+    assert subprocess.run(command, cwd=tmp_path, env=variables, check=False).returncode != 0
+    assert not (tmp_path / script).exists()
+
+    command.append(f"MERMAID_SHA256={hashlib.sha256().hexdigest()}")
+    subprocess.run(command, cwd=tmp_path, env=variables, check=True)
+    assert (tmp_path / script).exists()
+
+
+def test_uv_has_one_exact_version() -> None:
+    (version,) = re.findall(r"uv_version=(\S+)", (ROOT / "scripts" / "install").read_text(encoding="utf-8"))
+    assert f'"uv=={version}"' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")
