@@ -52,7 +52,7 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
         path = Path(folder).resolve()
         if re.search(r"://|[?#]", f"{folder} {path}"):
             raise SinkError(f"{folder} must be a local folder without ? or # in its path; a bucket needs a catalog")
-        path.mkdir(parents=True, exist_ok=True)
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._url = f"file://{path.as_posix()}"
         file_io = {"py-io-impl": f"{__name__}.{DurableFileIO.__name__}"}
         super().__init__("klamm", uri=f"sqlite:///{path}/catalog.db", warehouse=self._url, **file_io)
@@ -100,6 +100,10 @@ class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
     def new_output(self, location: str) -> Any:
         output = super().new_output(location)
         path = Path(location.removeprefix("file://"))
+        warehouse = Path(self.properties["warehouse"].removeprefix("file://"))
+        if warehouse in path.parent.parents:  # that folder may have existed before, and be open to all accounts
+            table_folder = warehouse / path.relative_to(warehouse).parts[0]
+            table_folder.mkdir(mode=0o700, exist_ok=True)
         path.parent.mkdir(parents=True, exist_ok=True)
         output.create = lambda overwrite=False: io.BufferedWriter(_DurableFile(path, "w" if overwrite else "x"))
         return output

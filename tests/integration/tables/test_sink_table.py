@@ -350,3 +350,9 @@ def test_a_folder_in_another_place_is_refused(lake: Lake, tmp_path: Path, action
     lake.folder = action(lake.folder, tmp_path / "copy")
     with pytest.raises((SinkError, FileNotFoundError), match="was moved"):
         lake.open()
+
+
+def test_other_accounts_cannot_enter_the_folders_of_a_sink(lake: Lake) -> None:
+    FolderCatalog(lake.folder).create_table("default.orders", pa.schema({"n": pa.int64()}))
+    for folder in (lake.folder, lake.folder / "orders"):
+        assert folder.stat().st_mode & 0o777 == 0o700
