@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
@@ -12,7 +11,6 @@ import typer
 
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
-from ..deploy.machine.security_files import first_users
 from .completion import complete_topic
 from .folder import FOLDER, Folder, option_for
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
@@ -86,6 +84,8 @@ def backup(
         say(copied.manifest_damage)
     if copied.repaired:
         say("\n  ".join(("Files of the backup were damaged or missing. These were copied again:", *copied.repaired)))
+    if copied.secret_settings:
+        say(f"These settings hold secrets, so set them again after a restore: {', '.join(copied.secret_settings)}")
     failures = {
         "files of the backup were damaged or missing, and the cluster no longer has these records:": copied.lost,
         "these could not be copied now, but all others were:": copied.skipped,
@@ -133,7 +133,14 @@ def restore(
     ] = None,
     join: Annotated[str | None, _for_bucket("On further machines: the id that the first has printed.", "ID")] = None,
     brokers: Annotated[int | None, _for_bucket("The number of brokers of a local cluster. Default: 3.", "N")] = None,
-    secure: Annotated[bool, _for_bucket("The local cluster needs TLS and logins.", None, "--secure")] = False,
+    secure: Annotated[
+        bool | None,
+        _for_bucket(
+            "Whether the local cluster needs TLS and logins. Default: if the old one had users or ACLs.",
+            None,
+            "--secure/--no-secure",
+        ),
+    ] = None,
     setting: Annotated[
         list[str] | None, _for_bucket("A setting of the bucket or the local cluster. Can be repeated.", "NAME=VALUE")
     ] = None,
@@ -153,7 +160,7 @@ def restore(
     """
     if "://" not in source:
         bucket_options = (at, cluster, lists, leave_out, take_over, take_over_for, join, old_is_down)
-        node_options = (config, broker, brokers, secure, setting, testing)
+        node_options = (config, broker, brokers, secure is not None, setting, testing)
         if any(bucket_options) or any(node_options):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
         servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
@@ -163,7 +170,7 @@ def restore(
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
     check_operating_system()
     from ..deploy.node.restore import RestoreOptions, run_restore  # here, because it imports the servers
-    from .bucket_restore import local_cluster_to_restore
+    from .bucket_restore import restore_local_cluster
 
     options = RestoreOptions(
         url=source,
@@ -179,21 +186,13 @@ def restore(
         take_over_for=take_over_for,
         old_is_down=old_is_down,
         is_testing=testing,
+        allows_open=secure is False,
     )
     if config or lists or take_over_for:
         raise typer.Exit(run_restore(options))
     if broker or join:
         fail("name the files of the nodes on this machine with --config", code=2)
-    with local_cluster_to_restore(source, folder, brokers=brokers, secure=secure, settings=setting) as layout:
-        options = replace(
-            options,
-            config_files=[node.config_path for node in layout.nodes],
-            bucket_settings=(),  # they are in those files now
-            users=first_users(folder) if layout.is_secure else (),
-            is_testing=layout.is_testing,
-        )
-        if exit_code := run_restore(options):
-            raise typer.Exit(exit_code)
+    restore_local_cluster(options, folder, brokers=brokers, secure=bool(secure))
     say(f"Start it with: klamm up{option_for(folder)}")
 
 

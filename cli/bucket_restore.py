@@ -1,4 +1,4 @@
-"""Prepares the local cluster that `klamm restore URL` fills if no --config is given."""
+"""Restores a bucket into a local cluster, as `klamm restore URL` does if no --config is given."""
 
 from __future__ import annotations
 
@@ -7,18 +7,51 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import typer
+
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.layout import ClusterLayout, check_new_folder
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.removal import check_no_nodes, remove
 from ..deploy.machine.restoring import prepare_restore
+from ..deploy.machine.security_files import first_users
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
-from .terminal.output import fail
+from ..deploy.node.restore import LoginsNeededError, RestoreOptions, run_restore
+from .terminal.output import fail, say
 from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_settings
 
 
+def restore_local_cluster(options: RestoreOptions, folder: Path, *, brokers: int | None, secure: bool) -> None:
+    """Restores a round into this folder. A new cluster becomes a secure one if the round needs that."""
+    try:
+        _restore(options, folder, brokers=brokers, secure=secure)
+    except LoginsNeededError:
+        if exists(folder):
+            fail(
+                f"the old cluster had users or ACLs, but the one in {folder} has no logins. Choose another --folder, "
+                "or add --no-secure to let every account on this computer read the records"
+            )
+        say("The old cluster had users or ACLs, so this one needs TLS and logins. --no-secure turns that off.")
+        _restore(options, folder, brokers=brokers, secure=True)
+
+
+def _restore(options: RestoreOptions, folder: Path, *, brokers: int | None, secure: bool) -> None:
+    settings = list(options.bucket_settings)
+    with _local_cluster(options.url, folder, brokers=brokers, secure=secure, settings=settings) as layout:
+        options = replace(
+            options,
+            config_files=[node.config_path for node in layout.nodes],
+            bucket_settings=(),  # they are in those files now
+            users=first_users(folder) if layout.is_secure else (),
+            is_testing=layout.is_testing,
+            is_open_local_cluster=not layout.is_secure,
+        )
+        if exit_code := run_restore(options):
+            raise typer.Exit(exit_code)
+
+
 @contextmanager
-def local_cluster_to_restore(
+def _local_cluster(
     url: str, folder: Path, *, brokers: int | None, secure: bool, settings: list[str] | None
 ) -> Iterator[ClusterLayout]:
     """Locks the folder, writes the files of its nodes, and yields their layout.

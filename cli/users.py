@@ -113,6 +113,19 @@ def delete_user(
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 
+@commands.command("replace-secret")
+@client_errors()
+def replace_secret(yes: Yes = False, bootstrap_servers: BootstrapServers = None) -> None:
+    """Replace the secret that signs login tokens.
+
+    All older tokens are refused. Passwords stay the same, and the SDK's clients log in again automatically.
+    """
+    with connected_admin(bootstrap_servers) as admin:
+        confirm("Replace the secret that signs login tokens", bootstrap_servers, yes=yes)
+        admin.replace_secret()
+    say(f"Replaced the secret on {cluster_at(bootstrap_servers)}. Older login tokens are now refused.")
+
+
 def read_password(name: str, file: Path | None) -> str:
     """Returns the first line of the file or of standard input.
 

@@ -4,7 +4,7 @@ A new cluster starts at the newest level. Upgrading the nodes does not raise it,
 release until an operator runs `klamm features upgrade`. A release that adds a kind of record, or decides a command
 differently, takes the next level and uses the new behavior only if `MetadataImage.metadata_version` has reached it.
 
-The levels are Kafka's numbers, because tools derive the cluster's release from them.
+Kafka's tools derive the cluster's release from the level, so they are always told `KAFKA_METADATA_VERSION`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,11 @@ from typing import Final
 
 METADATA_VERSION_FEATURE: Final = "metadata.version"
 
+KAFKA_METADATA_VERSION: Final = 33
+"""The level of the Apache Kafka whose protocol Klamm speaks: 4.4-IV2."""
 FIRST_METADATA_VERSION: Final = 33
-"""The level of Klamm's first release. It is 4.4-IV2 in Apache Kafka."""
-METADATA_VERSION: Final = 33
+"""The level of Klamm's first release."""
+REPLACEABLE_SECRET_VERSION: Final = 34
+"""From this level on, the cluster's secret can be replaced, and login tokens are signed with the cluster's id."""
+METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

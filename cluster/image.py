@@ -104,7 +104,7 @@ class MetadataImage:
     next_producer_id: ProducerId
     partition_count: int  # over all topics
     first_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH  # of new partitions; above all leader epochs of deleted topics
-    secret: bytes = b""  # 32 random bytes that only the nodes know; empty in a cluster that has none yet
+    secret: bytes = field(default=b"", repr=False)  # 32 random bytes that only the nodes know, or none yet
     metadata_version: int = 0  # the finalized level of metadata.version; 0 before the first record
     access_rules: AccessRules = field(default_factory=AccessRules)
     scram_credentials: Mapping[ScramKey, ScramCredential] = field(default_factory=dict)

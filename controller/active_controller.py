@@ -303,6 +303,8 @@ class ActiveController:
             command.allocate_producer_ids.first_producer_id = first_producer_id(command.seed)
         elif kind == "alter_scram_credentials":
             command.alter_scram_credentials.proposed_secret = secrets.token_bytes(SECRET_BYTES)
+        elif kind == "replace_secret":
+            command.replace_secret.secret = secrets.token_bytes(SECRET_BYTES)
 
     async def _publish_file_settings(self) -> None:
         """Brings the settings from files up to date: this controller's, and those of unregistered brokers."""
@@ -325,6 +327,8 @@ class ActiveController:
             if users := [user.to_message() for user in self._first_users()]:
                 command.become_controller.first_users.extend(users)
                 command.become_controller.proposed_secret = secrets.token_bytes(SECRET_BYTES)
+        elif self.image.scram_credentials and not self.image.secret:  # after a restore
+            command.become_controller.proposed_secret = secrets.token_bytes(SECRET_BYTES)
         while self._raft.role is RaftRole.LEADER and self._raft.term == term:
             command.time_ms = self._clock.wall_ms()
             command.seed = secrets.randbits(64)

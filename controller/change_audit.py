@@ -13,8 +13,9 @@ from enum import IntEnum
 from typing import Any, Final
 
 from ..cluster.image import MetadataImage
+from ..cluster.secret_settings import is_secret
 from ..cluster.security.acls import Operation, PatternType, Permission, ResourceType
-from ..cluster.security.audit_trail import log_change, shown_value
+from ..cluster.security.audit_trail import log_change
 from ..proto.command_pb2 import Command
 from ..proto.identifiers import TopicId
 from ..proto.metadata_pb2 import MetadataRecord
@@ -53,8 +54,8 @@ def log_changes(command: Command, records: Sequence[MetadataRecord], before: Met
             partitions[record.partition.topic_id] += 1
             continue
         fields = dict(_fields(getattr(record, kind), name_of))
-        if isinstance(value := fields.get("value"), str):
-            fields["value"] = shown_value(str(fields.get("key", "")), value)
+        if kind == "config" and record.config.value and is_secret(record.config.key, record.config.value):
+            fields["value"] = "(hidden)"
         log(kind, fields)
     for topic_id, count in partitions.items():
         log("partitions", {"topic": name_of(topic_id), "count": count})

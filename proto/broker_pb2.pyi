@@ -4053,6 +4053,43 @@ class ImportScramCredentialsRequest(_message.Message):
 Global___ImportScramCredentialsRequest: _TypeAlias = ImportScramCredentialsRequest  # noqa: Y015
 
 @_typing.final
+class ReplaceSecretRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    timeout_ms: _builtins.int
+    request_id: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        timeout_ms: _builtins.int = ...,
+        request_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["request_id", b"request_id", "timeout_ms", b"timeout_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplaceSecretRequest: _TypeAlias = ReplaceSecretRequest  # noqa: Y015
+
+@_typing.final
+class ReplaceSecretResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplaceSecretResponse: _TypeAlias = ReplaceSecretResponse  # noqa: Y015
+
+@_typing.final
 class DescribeClientQuotasRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -266,6 +266,11 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.ImportScramCredentialsRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.AlterUserScramCredentialsResponse.FromString,
                 )
+        self.ReplaceSecret = channel.unary_unary(
+                '/klamm.v1.Broker/ReplaceSecret',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.ReplaceSecretRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.ReplaceSecretResponse.FromString,
+                )
         self.DescribeClientQuotas = channel.unary_unary(
                 '/klamm.v1.Broker/DescribeClientQuotas',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.DescribeClientQuotasRequest.SerializeToString,
@@ -678,6 +683,13 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReplaceSecret(self, request, context):
+        """Replaces the secret that signs login tokens. All clients must then log in again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DescribeClientQuotas(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -1029,6 +1041,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.ImportScramCredentials,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.ImportScramCredentialsRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.AlterUserScramCredentialsResponse.SerializeToString,
+            ),
+            'ReplaceSecret': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReplaceSecret,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.ReplaceSecretRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.ReplaceSecretResponse.SerializeToString,
             ),
             'DescribeClientQuotas': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeClientQuotas,
@@ -1967,6 +1984,23 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ImportScramCredentials',
             klamm_dot_proto_dot_broker__pb2.ImportScramCredentialsRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.AlterUserScramCredentialsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReplaceSecret(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ReplaceSecret',
+            klamm_dot_proto_dot_broker__pb2.ReplaceSecretRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.ReplaceSecretResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -118,6 +118,8 @@ class BrokerStub:
     ExportScramCredentials: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ExportScramCredentialsRequest, _broker_pb2.ExportScramCredentialsResponse]
     """For backups: what brokers check passwords with. Only super users get it, and nobody over an open network."""
     ImportScramCredentials: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ImportScramCredentialsRequest, _broker_pb2.AlterUserScramCredentialsResponse]
+    ReplaceSecret: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ReplaceSecretRequest, _broker_pb2.ReplaceSecretResponse]
+    """Replaces the secret that signs login tokens. All clients must then log in again."""
     DescribeClientQuotas: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DescribeClientQuotasRequest, _broker_pb2.DescribeClientQuotasResponse]
     AlterClientQuotas: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AlterClientQuotasRequest, _broker_pb2.AlterClientQuotasResponse]
     FindCoordinator: _grpc.UnaryUnaryMultiCallable[_broker_pb2.FindCoordinatorRequest, _broker_pb2.FindCoordinatorResponse]
@@ -223,6 +225,8 @@ class BrokerAsyncStub(BrokerStub):
     ExportScramCredentials: _aio.UnaryUnaryMultiCallable[_broker_pb2.ExportScramCredentialsRequest, _broker_pb2.ExportScramCredentialsResponse]  # type: ignore[assignment]
     """For backups: what brokers check passwords with. Only super users get it, and nobody over an open network."""
     ImportScramCredentials: _aio.UnaryUnaryMultiCallable[_broker_pb2.ImportScramCredentialsRequest, _broker_pb2.AlterUserScramCredentialsResponse]  # type: ignore[assignment]
+    ReplaceSecret: _aio.UnaryUnaryMultiCallable[_broker_pb2.ReplaceSecretRequest, _broker_pb2.ReplaceSecretResponse]  # type: ignore[assignment]
+    """Replaces the secret that signs login tokens. All clients must then log in again."""
     DescribeClientQuotas: _aio.UnaryUnaryMultiCallable[_broker_pb2.DescribeClientQuotasRequest, _broker_pb2.DescribeClientQuotasResponse]  # type: ignore[assignment]
     AlterClientQuotas: _aio.UnaryUnaryMultiCallable[_broker_pb2.AlterClientQuotasRequest, _broker_pb2.AlterClientQuotasResponse]  # type: ignore[assignment]
     FindCoordinator: _aio.UnaryUnaryMultiCallable[_broker_pb2.FindCoordinatorRequest, _broker_pb2.FindCoordinatorResponse]  # type: ignore[assignment]
@@ -625,6 +629,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.ImportScramCredentialsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.AlterUserScramCredentialsResponse, _abc.Awaitable[_broker_pb2.AlterUserScramCredentialsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ReplaceSecret(
+        self,
+        request: _broker_pb2.ReplaceSecretRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.ReplaceSecretResponse, _abc.Awaitable[_broker_pb2.ReplaceSecretResponse]]:
+        """Replaces the secret that signs login tokens. All clients must then log in again."""
 
     @_abc_1.abstractmethod
     def DescribeClientQuotas(

@@ -103,6 +103,7 @@ class Command(_message.Message):
     COMMIT_REMOTE_LOG_FIELD_NUMBER: _builtins.int
     CLAIM_ROUND_FIELD_NUMBER: _builtins.int
     SET_BUCKET_MARKER_FIELD_NUMBER: _builtins.int
+    REPLACE_SECRET_FIELD_NUMBER: _builtins.int
     BROKER_FILE_FIELD_NUMBER: _builtins.int
     CONTROLLER_FILE_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
@@ -185,6 +186,8 @@ class Command(_message.Message):
     @_builtins.property
     def set_bucket_marker(self) -> Global___SetBucketMarkerCommand: ...
     @_builtins.property
+    def replace_secret(self) -> Global___ReplaceSecretCommand: ...
+    @_builtins.property
     def broker_file(self) -> Global___BrokerFileCommand: ...
     @_builtins.property
     def controller_file(self) -> Global___ControllerFileCommand: ...
@@ -230,14 +233,15 @@ class Command(_message.Message):
         commit_remote_log: Global___CommitRemoteLogCommand | None = ...,
         claim_round: Global___ClaimRoundCommand | None = ...,
         set_bucket_marker: Global___SetBucketMarkerCommand | None = ...,
+        replace_secret: Global___ReplaceSecretCommand | None = ...,
         broker_file: Global___BrokerFileCommand | None = ...,
         controller_file: Global___ControllerFileCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replace_secret", b"replace_secret", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replace_secret", b"replace_secret", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders", "complete_reassignments", "commit_remote_log", "claim_round", "set_bucket_marker", "broker_file", "controller_file"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders", "complete_reassignments", "commit_remote_log", "claim_round", "set_bucket_marker", "replace_secret", "broker_file", "controller_file"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -357,6 +361,7 @@ class BecomeControllerCommand(_message.Message):
     proposed_cluster_id: _builtins.str
     """taken if the cluster has none yet"""
     proposed_secret: _builtins.bytes
+    """also for a restored cluster"""
     @_builtins.property
     def first_users(self) -> _containers.RepeatedCompositeFieldContainer[_security_pb2.ScramCredential]:
         """Only for a new cluster: users that can log in from the start (KIP-900), and the secret that logins need."""
@@ -2339,6 +2344,26 @@ class AlterScramCredentialsCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AlterScramCredentialsCommand: _TypeAlias = AlterScramCredentialsCommand  # noqa: Y015
+
+@_typing.final
+class ReplaceSecretCommand(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SECRET_FIELD_NUMBER: _builtins.int
+    secret: _builtins.bytes
+    """32 random bytes, set by the active controller"""
+    def __init__(
+        self,
+        *,
+        secret: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["secret", b"secret"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplaceSecretCommand: _TypeAlias = ReplaceSecretCommand  # noqa: Y015
 
 @_typing.final
 class AlteredUser(_message.Message):

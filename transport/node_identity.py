@@ -103,6 +103,7 @@ COMMANDS_OF_USERS: Final = frozenset(
         "create_acls",
         "delete_acls",
         "alter_scram_credentials",
+        "replace_secret",
         "alter_client_quotas",
         "update_features",
         "set_broker_maintenance",

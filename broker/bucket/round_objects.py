@@ -17,6 +17,9 @@ from typing import Final, NamedTuple, TypeVar
 from crc32c import crc32c
 
 from ...cluster.image import MetadataImage
+from ...cluster.records import CONFIG_RESOURCE_BROKER
+from ...cluster.secret_settings import is_secret
+from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.records.batch import Buffer
 from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail
 from .store import DamagedObjectError
@@ -69,6 +72,18 @@ def named_clusters(keys: Iterable[str], cluster_id: str, kind: str) -> list[str]
     """Returns the old clusters that the objects of the kind `RESTORED_FROM` or `OWNS` name."""
     prefix = f"{cluster_id}/{kind}"
     return sorted(key.removeprefix(prefix) for key in keys if key.startswith(prefix))
+
+
+def remove_secret(record: MetadataRecord) -> None:
+    """Clears the cluster's secret or a secret setting in a record, so that it may go into a bucket.
+
+    The name of a setting stays, for the restore to ask for it. So do the salted hashes of passwords.
+    """
+    config = record.config
+    if record.HasField("cluster"):
+        record.cluster.ClearField("secret")
+    elif config.resource_type == CONFIG_RESOURCE_BROKER and is_secret(config.key, config.value):
+        config.ClearField("value")
 
 
 def encode(message: Round | RestorePlan) -> bytes:

@@ -25,6 +25,7 @@ from ...cluster.records import (
     CONFIG_RESOURCE_TOPIC,
 )
 from ...cluster.remote_log import SYSTEM_ENABLE
+from ...cluster.secret_settings import is_secret
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
 from ...cluster.topic_config import (
@@ -169,7 +170,7 @@ class ConfigDescriber:
         for key_name in dict.fromkeys((*self.definition.keys, *more)):
             is_of_cluster = is_dynamic(key_name) and scope_error(key_name, of_cluster=True) is None
             if key_name not in CLUSTER_CONFIG_KEYS and (name or is_of_cluster):
-                yield self._node_config(image, name, key_name)
+                yield _without_secret(self._node_config(image, name, key_name))
 
     def _node_config(self, image: MetadataImage, broker_name: str, name: str) -> DescribedConfig:
         """Describes a setting that a broker's file may have.
@@ -197,11 +198,8 @@ class ConfigDescriber:
             value = number
             type_name = "int"
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]
-        if key.is_sensitive:
-            value = None
-            synonyms = [replace(synonym, value=None) for synonym in synonyms]
         described = described_by(name, synonyms, type_name, key.documentation, read_only=not is_dynamic(name))
-        return replace(described, value=value, is_sensitive=key.is_sensitive)
+        return replace(described, value=value)
 
     def _node_synonyms(self, image: MetadataImage, broker_name: str, name: str) -> list[ConfigSynonym]:
         """Returns the values that somebody has given.
@@ -295,6 +293,15 @@ class ConfigDescriber:
         broker = image.brokers.get(self.broker_id)
         endpoints = {} if broker is None else broker.endpoints
         return ",".join(f"{name}://{endpoint}" for name, endpoint in sorted(endpoints.items()))
+
+
+def _without_secret(config: DescribedConfig) -> DescribedConfig:
+    """Removes all values of a setting if one of them is secret."""
+    values = [config.value, *(synonym.value for synonym in config.synonyms)]
+    if not any(is_secret(config.name, value or "") for value in values):
+        return config
+    synonyms = tuple(replace(synonym, value=None) for synonym in config.synonyms)
+    return replace(config, value=None, synonyms=synonyms, is_sensitive=True)
 
 
 def _logger_configs(levels: Mapping[str, str]) -> Iterable[DescribedConfig]:

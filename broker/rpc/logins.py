@@ -30,7 +30,7 @@ from ..listeners import ListenerSecurity
 from ..security.identity import ClientIdentity, identify
 from ..security.login_counts import LoginCounts
 from ..security.sasl.config import OAUTHBEARER, SaslConfig
-from ..security.sasl.exchange import Exchange, LoginError, LoginPostponedError, Response
+from ..security.sasl.exchange import LIFETIME_MS_MAX, Exchange, LoginError, LoginPostponedError, Response
 from .errors import Context, abort
 from .peer import client_host
 
@@ -48,8 +48,6 @@ LOGINS_PER_HOST_MIN: Final = 10
 EXCHANGES_MAX: Final = 4_000
 """Logins that wait for the client's next message, each with up to 8 KiB. Beyond that, the oldest are forgotten."""
 LOGIN_SECONDS_MAX: Final = 10.0
-LIFETIME_MS_MAX: Final = 3_600_000
-"""How long a login holds at most."""
 
 
 class _Begun(NamedTuple):
@@ -252,18 +250,20 @@ class GrpcLogins:
 
     def watch(self, context: Context) -> Callable[[], bool]:
         """Returns a function that tells whether the login of a stream has ended before its time: the password was
-        changed, or the user removed. It is cheap, because it looks at the token only after users have changed."""
-        known = self._image().scram_credentials
+        changed, the user removed, or the secret replaced. It looks at the token only after such a change."""
+        credentials = self._image().scram_credentials
+        secret = self._image().secret
 
         def has_ended() -> bool:
-            nonlocal known
-            now = self._image().scram_credentials
-            if now is not known:
+            nonlocal credentials, secret
+            image = self._image()
+            if image.scram_credentials is not credentials or image.secret != secret:
                 try:
                     self._client(context)
                 except LoginError:
                     return True
-                known = now
+                credentials = image.scram_credentials
+                secret = image.secret
             return False
 
         return has_ended

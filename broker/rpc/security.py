@@ -12,7 +12,7 @@ from ...cluster.security.quotas import entity_parts
 from ...cluster.security.scram_credential import ScramCredential, ScramMechanism
 from ...proto import broker_pb2, security_pb2
 from ...proto.broker_pb2 import DescribeRightsRequest, DescribeRightsResponse
-from ...proto.command_pb2 import AlterScramCredentialsCommand, Command
+from ...proto.command_pb2 import AlterScramCredentialsCommand, Command, ReplaceSecretCommand
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import RIGHTS_PER_REQUEST_MAX
 from ..security.identity import ClientIdentity, identify
@@ -61,6 +61,12 @@ class SecurityCalls(AdminCalls):
                 for credential in self._image().scram_credentials.values()
             ]
         )
+
+    async def ReplaceSecret(
+        self, request: broker_pb2.ReplaceSecretRequest, context: Context
+    ) -> broker_pb2.ReplaceSecretResponse:
+        await self._submit(Command(replace_secret=ReplaceSecretCommand()), request, context)
+        return broker_pb2.ReplaceSecretResponse()
 
     async def ExportScramCredentials(
         self, request: broker_pb2.ExportScramCredentialsRequest, context: Context

@@ -15,11 +15,14 @@ import struct
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from ...cluster.features import FIRST_METADATA_VERSION
 from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ScramMechanism
 from ...proto.identifiers import GRPC_LISTENER
-from .sasl.exchange import LoginError
+from .sasl.exchange import LIFETIME_MS_MAX, LoginError
 
+_CLOCK_SKEW_MS_MAX: Final = 600_000
+"""How far the clock of the broker that has issued a token may be ahead."""
 _FORMAT: Final = 1
 _OF_PROVIDER: Final = 2
 """The format for users of an identity provider."""
@@ -92,9 +95,13 @@ class LoginTokens:
         keys = self._stored_keys(user) if number == _FORMAT else _PROVIDER_KEYS
         is_signed = hmac.compare_digest(signature, self._signature(text, keys))
         if not (is_signed and keys and self._image().secret):
-            raise LoginError("a token that no broker has issued, or from before the password has changed")
+            raise LoginError(
+                "a token that no broker has issued, or from before the password has changed or the secret was replaced"
+            )
         if now_ms >= expires_ms:
             raise LoginError("the login has expired")
+        if expires_ms - now_ms > LIFETIME_MS_MAX + _CLOCK_SKEW_MS_MAX:
+            raise LoginError("the token lasts longer than a login can; check that the brokers' clocks agree")
         return TokenOwner(user, expires_ms)
 
     def _stored_keys(self, user: str) -> bytes:
@@ -106,5 +113,8 @@ class LoginTokens:
         return keys + self._jaas_users.get(user, "").encode()
 
     def _signature(self, text: bytes, stored_keys: bytes) -> bytes:
-        key = hmac.digest(self._image().secret, self._purpose + stored_keys, _SIGNATURE)
+        image = self._image()
+        # At the first level, brokers that sign without the id may still be running.
+        cluster_id = "" if image.metadata_version == FIRST_METADATA_VERSION else image.cluster_id or ""
+        key = hmac.digest(image.secret, cluster_id.encode() + self._purpose + stored_keys, _SIGNATURE)
         return hmac.digest(key, text, _SIGNATURE)

@@ -34,7 +34,7 @@ from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundRespon
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
-from ..bucket.round_objects import ROUNDS, RoundName, decode, decode_tail, encode, round_of_tail
+from ..bucket.round_objects import ROUNDS, RoundName, decode, decode_tail, encode, remove_secret, round_of_tail
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links, ask
@@ -299,6 +299,7 @@ class Rounds:
         time_slice = TimeSlice()
         whole.CopyFrom(state)
         for record in image.to_records():
+            remove_secret(record)
             whole.records.append(record)
             await time_slice.pause()
         await put_checked(self._bucket, name.key, await asyncio.to_thread(encode, whole))

@@ -642,6 +642,7 @@ class Admin:
     describe_user_scram_credentials = _blocking(AsyncAdmin.describe_user_scram_credentials)
     set_password = _blocking(AsyncAdmin.set_password)
     delete_password = _blocking(AsyncAdmin.delete_password)
+    replace_secret = _blocking(AsyncAdmin.replace_secret)
     export_scram_credentials = _blocking(AsyncAdmin.export_scram_credentials)
     import_scram_credentials = _blocking(AsyncAdmin.import_scram_credentials)
     describe_client_quotas = _blocking(AsyncAdmin.describe_client_quotas)

@@ -198,6 +198,13 @@ class AsyncSecurityAdmin:
             request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, mechanism_name, 0)])
             await self._alter(request, timeout_ms)
 
+    async def replace_secret(self, timeout_ms: int | None = None) -> None:
+        """Replaces the secret that signs login tokens. Older tokens are refused, and the SDK's clients log in again.
+
+        :raises KafkaError: this user lacks Alter on the cluster, or the cluster needs `klamm features upgrade` first
+        """
+        await self._call("ReplaceSecret", pb.ReplaceSecretRequest(), timeout_ms)
+
     async def export_scram_credentials(self, users: Iterable[str]) -> list[StoredCredential]:
         """Returns what the cluster stores of these users' passwords, for a backup. Keep it as safe as the passwords.
 

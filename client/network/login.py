@@ -121,6 +121,7 @@ class LoggedInStub:
     def __init__(self, stub: Any, login: ClientLogin) -> None:
         self._stub = stub
         self._login = login
+        self._issued: Metadata = ()  # by this broker, after it had refused a token
         self._lock = asyncio.Lock()  # one per broker, so that a broker that hangs does not block calls to the others
 
     def __getattr__(self, name: str) -> Any:
@@ -151,11 +152,17 @@ class LoggedInStub:
 
         :raises RequestTimedOutError: it takes longer than the call may
         """
-        if self._login.is_good(refused):
+        if refused is None and self._login.is_good(None):
             return self._login.metadata
         try:
             async with asyncio.timeout_at(ends_at), self._lock:
-                return await self._login.log_in(self._stub, refused)
+                if refused is None:
+                    return await self._login.log_in(self._stub)
+                # Brokers learn of a new secret one by one, so another broker's token might be refused again.
+                if self._login.metadata is not self._issued:
+                    refused = self._login.metadata
+                self._issued = await self._login.log_in(self._stub, refused)
+                return self._issued
         except TimeoutError:
             raise RequestTimedOutError("the broker has not answered the login in time") from None
 

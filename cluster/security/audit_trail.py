@@ -7,7 +7,6 @@ number of names. So the same denial is logged once in a while, and there is a li
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -21,7 +20,6 @@ LINES_MAX: Final = 1_000
 """Denials that are logged in this time. The others are counted."""
 _TEXT_LENGTH_MAX: Final = 249
 """The maximum length of a topic name, which is the longest name that can exist."""
-_MAY_BE_SECRET: Final = re.compile(r"password|secret|jaas|credential|token|key", re.IGNORECASE)
 
 
 class Question(NamedTuple):
@@ -79,14 +77,6 @@ def log_change(principal: str, host: str, kind: str, fields: Mapping[str, object
             f"{name}={_quoted(value) if isinstance(value, str) else value}" for name, value in fields.items()
         )
         logger.info("changed principal=%s host=%s what=%s %s", _quoted(principal), host, kind, details)
-
-
-def shown_value(key: str, value: str) -> str:
-    """Returns the value of a setting as the log may show it.
-
-    It goes by the name, so that no new secret is shown by default.
-    """
-    return "(hidden)" if _MAY_BE_SECRET.search(key) else value
 
 
 def _log(level: int, event: str, question: Question) -> None:

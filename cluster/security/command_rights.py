@@ -30,6 +30,7 @@ _ON_CLUSTER: Final = {
     "delete_acls": Operation.ALTER,
     "elect_leaders": Operation.ALTER,
     "remove_controller": Operation.ALTER,
+    "replace_secret": Operation.ALTER,
     "set_broker_maintenance": Operation.ALTER,
     "unregister_broker": Operation.ALTER,
     "update_features": Operation.ALTER,

@@ -17,6 +17,7 @@ from enum import Enum
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from ...proto.errors import KafkaConfigurationError
+from ..secret_settings import is_secret
 from .config_errors import AlreadyReportedError, ConfigErrors
 from .nearest_name import with_nearest_names
 
@@ -32,7 +33,6 @@ _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 _MEANT_ESCAPES: Final = frozenset("\\tnrfu:=#! \"'\r\n")
-_SECRET_VALUE: Final = re.compile(r"PRIVATE KEY|password\\?=|://\S+@|://\S+\?\S+=")
 
 
 class Required(Enum):
@@ -150,13 +150,8 @@ def _read(key: NodeConfigKey[T], text: str | None) -> T:
     try:
         return key.parse(text)
     except ValueError as error:
-        shown = key.name if key.is_sensitive or looks_secret(text) else f"{key.name}={text}"
+        shown = key.name if key.is_sensitive or is_secret(key.name, text) else f"{key.name}={text}"
         raise KafkaConfigurationError(f"{shown}: {error}") from None
-
-
-def looks_secret(value: str) -> bool:
-    """Returns True if the value of a setting has a private key or a password, whatever the setting is."""
-    return _SECRET_VALUE.search(value) is not None
 
 
 def parse_properties(text: str, errors: ConfigErrors | None = None) -> dict[str, str]:

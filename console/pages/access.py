@@ -103,6 +103,11 @@ async def _delete_user(request: Request, form: FormData) -> str:
     return f"{user} can no longer log in by {mechanism}."
 
 
+async def _replace_secret(request: Request, _: FormData) -> str:
+    await visit_of(request).admin().replace_secret()
+    return "Replaced the secret. Older login tokens are now refused."
+
+
 async def _set_quota(request: Request, form: FormData) -> str:
     names = {kind: str(form.get(kind, "")).strip() for kind in ("user", "client-id", "ip")}
     names["user"] = names["user"].removeprefix("User:")  # as in rules; here it would match nobody
@@ -135,6 +140,7 @@ ROUTES = [
     Route("/access/rules/remove", change(_remove), methods=["POST"]),
     Route("/access/quotas", change(_set_quota), methods=["POST"]),
     Route("/access/quotas/remove", change(_remove_quota), methods=["POST"]),
+    Route("/access/secret", change(_replace_secret), methods=["POST"]),
     Route("/access/users", change(_set_password), methods=["POST"]),
     Route("/access/users/remove", change(_delete_user), methods=["POST"]),
 ]

@@ -15,7 +15,7 @@ from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
 from .limits import PRODUCER_ID_BLOCK_SIZE
 from .result import ControllerResult, refused
-from .security import SECRET_BYTES, decide_credential
+from .security import SECRET_BYTES, decide_credential, secret_record
 
 _CLUSTER_ID: Final = re.compile(r"[A-Za-z0-9_-]{22}")
 _PRODUCER_ID_END: Final = 2**63 - 1
@@ -28,6 +28,7 @@ def decide_become_controller(
     """Replaces the controller of a lower epoch. The same controller may send this twice.
 
     The first controller of a new cluster also sets its id and its metadata.version, and adds its first users (KIP-900).
+    That of a restored cluster gives it a new secret.
     """
     if command.controller_id < 0:
         return refused(ErrorCode.INVALID_REQUEST, f"controller id {command.controller_id} is below 0")
@@ -48,6 +49,8 @@ def decide_become_controller(
         users = [change for change in changes if isinstance(change, MetadataRecord)]
         secret = command.proposed_secret if users and len(command.proposed_secret) == SECRET_BYTES else b""
         records += [cluster_record(command.proposed_cluster_id, secret=secret, metadata_version=version), *users]
+    elif image.scram_credentials and not image.secret and len(command.proposed_secret) == SECRET_BYTES:
+        records.append(secret_record(image, command.proposed_secret))
     records.append(controller_change_record(NodeId(command.controller_id), ControllerEpoch(command.controller_epoch)))
     return ControllerResult(tuple(records), CommandResponse())
 

@@ -169,10 +169,7 @@ def decide_alter_scram_credentials(
             if not isinstance(change, ItemError):
                 records.append(change)
     if records and not image.secret and len(command.proposed_secret) == SECRET_BYTES:
-        new_secret = cluster_record(
-            image.cluster_id or "", image.first_leader_epoch, command.proposed_secret, image.metadata_version
-        )
-        records.insert(0, new_secret)
+        records.insert(0, secret_record(image, command.proposed_secret))
     result = command_pb2.AlterScramCredentialsResult(
         users=[
             command_pb2.AlteredUser(
@@ -182,6 +179,18 @@ def decide_alter_scram_credentials(
         ]
     )
     return ControllerResult(tuple(records), CommandResponse(alter_scram_credentials=result))
+
+
+def decide_replace_secret(image: MetadataImage, command: command_pb2.ReplaceSecretCommand) -> ControllerResult:
+    """Replaces the secret that signs login tokens."""
+    if len(command.secret) != SECRET_BYTES:
+        return refused(ErrorCode.INVALID_REQUEST, f"a secret has {SECRET_BYTES} bytes")
+    return ControllerResult((secret_record(image, command.secret),), CommandResponse())
+
+
+def secret_record(image: MetadataImage, secret: bytes) -> MetadataRecord:
+    """Returns the record that gives the cluster this secret."""
+    return cluster_record(image.cluster_id or "", image.first_leader_epoch, secret, image.metadata_version)
 
 
 def _deletion(image: MetadataImage, message: security_pb2.ScramCredential) -> MetadataRecord | ItemError:

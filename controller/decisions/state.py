@@ -15,7 +15,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
+from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, REPLACEABLE_SECRET_VERSION
 from ...cluster.group_settings import Author
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
@@ -53,6 +53,7 @@ from .security import (
     decide_alter_scram_credentials,
     decide_create_acls,
     decide_delete_acls,
+    decide_replace_secret,
 )
 from .topics import decide_create_topics, decide_delete_topics
 
@@ -100,6 +101,7 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     "alter_scram_credentials": lambda image, command: decide_alter_scram_credentials(
         image, command.alter_scram_credentials
     ),
+    "replace_secret": lambda image, command: decide_replace_secret(image, command.replace_secret),
     "alter_client_quotas": lambda image, command: decide_alter_client_quotas(image, command.alter_client_quotas),
     "set_broker_maintenance": lambda image, command: decide_set_broker_maintenance(
         image, command.set_broker_maintenance
@@ -224,6 +226,13 @@ def _refusal(state: ControllerState, command: Command) -> ControllerResult | Non
         return refused(
             ErrorCode.NOT_CONTROLLER,
             f"controller epoch {command.controller_epoch} is over; it is {image.controller_epoch} now",
+        )
+    if kind == "replace_secret" and image.metadata_version < REPLACEABLE_SECRET_VERSION:
+        # Older controllers take it for an empty command, so it must leave the state unchanged here, too.
+        return refused(
+            ErrorCode.INVALID_REQUEST,
+            f"replacing the secret needs metadata.version {REPLACEABLE_SECRET_VERSION}; upgrade all nodes, and run "
+            "`klamm features upgrade`",
         )
     return None
 

@@ -42,6 +42,7 @@ def plan_restore(
         old,
         cluster_id=cluster_id,
         brokers={},
+        secret=b"",  # every machine must plan the same, so the first active controller draws the new one
         # The same round may be restored twice, and the first copy's producers may reach the second.
         next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
         topics={name: _placed(topic, placer, racks) for name, topic in old.topics.items()},

@@ -33,6 +33,7 @@ def replace_all_disks(layout: ClusterLayout, processes: ClusterProcesses, url: s
     # The command gets a process of its own, because a test may have a running event loop or a frozen clock.
     command = [sys.executable, "-P", "-m", "klamm.cli", "restore", url, "--take-over", "--old-is-down", *options]
     command += [f"--config={spec.config_path}" for spec in layout.nodes]
+    command.append("--no-secure")  # the nodes keep their files, so they are as protected as before
     if layout.is_testing:
         command.append("--testing")
     with suppress(FileNotFoundError):  # the bucket may have other clusters

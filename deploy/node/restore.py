@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,9 @@ from ...broker.bucket.config import BucketConfig
 from ...broker.bucket.round_objects import ROUNDS, RoundName, round_names
 from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
+from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import RealFileSystem
+from ...cluster.records import CONFIG_RESOURCE_BROKER
 from ...cluster.settings.node_config import ConfigDefinition
 from ...cluster.settings.setting import build, key_of, keys_of
 from ...controller.first_users import credentials_from
@@ -24,11 +27,16 @@ from ...controller.recovery.plan import RecoveryError
 from ...proto.bucket_url import BucketUrl
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicId
+from ...proto.rounds_pb2 import Round
 from .restoring import Machine, Restored, list_keys, shown_time, take_over
 from .survey import load_roles
 
 _SILENCE_MS: Final = 30_000
 """Three times the usual interval of rounds."""
+
+
+class LoginsNeededError(Exception):
+    """The round has users or ACLs, and the local cluster that it would go into is open to everyone."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,6 +56,8 @@ class RestoreOptions:
     take_over_for: str | None
     old_is_down: bool  # take over without waiting to see whether the old cluster still makes rounds
     is_testing: bool
+    allows_open: bool = False  # --no-secure
+    is_open_local_cluster: bool = False
     users: Sequence[str] = ()  # the logins of a secure local cluster, written as for --add-scram
 
 
@@ -55,6 +65,8 @@ def run_restore(options: RestoreOptions) -> int:
     """Restores the nodes on this machine, and prints what happened.
 
     Returns the exit code: 0 for success, 1 for a refusal or a failure, and 2 for a wrong option or configuration.
+
+    :raises LoginsNeededError: the round needs a secure local cluster
     """
     try:
         roles = [load_roles(file) for file in dict.fromkeys(options.config_files)]
@@ -65,6 +77,7 @@ def run_restore(options: RestoreOptions) -> int:
             [(config, DiskFiles()) for _, config in roles if config is not None],
             options.is_testing,
             credentials_from(options.users),
+            partial(_check_protection, options, brokers),
         )
         asyncio.run(_run(machine, options))
     except (KafkaError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
@@ -74,6 +87,20 @@ def run_restore(options: RestoreOptions) -> int:
         print("klamm restore: interrupted; run it again before you start a node", file=sys.stderr)
         raise
     return 0
+
+
+def _check_protection(options: RestoreOptions, brokers: Sequence[BrokerConfig], old: MetadataImage) -> None:
+    """Refuses to restore a protected cluster into nodes that would serve its records to everyone."""
+    if options.allows_open:
+        return
+    if options.is_open_local_cluster and (old.access_rules.entries or old.scram_credentials):
+        raise LoginsNeededError
+    for config in brokers:
+        if old.access_rules.entries and not config.authorization.enabled:
+            raise RecoveryError(
+                f"the cluster has ACLs, which broker {config.node_id} would not check. Set authorizer.class.name, or "
+                "add --no-secure to let every client do everything"
+            )
 
 
 def _bucket_config(url: str, brokers: Sequence[BrokerConfig], settings: Sequence[str]) -> BucketConfig:
@@ -132,8 +159,25 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     }
     if left_out:
         print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
+    if missing_settings := _missing_settings(plan.round):
+        print("Secrets and the settings of single brokers are not restored. Give these again if you still need them:")
+        print(*missing_settings, sep="\n")
     voters = {voter for config, _ in machine.controllers for voter in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
         )
+
+
+def _missing_settings(state: Round) -> list[str]:
+    """Returns a line for each dynamic setting that the restored cluster lacks."""
+    lines = []
+    for record in state.records:
+        config = record.config
+        if config.resource_type != CONFIG_RESOURCE_BROKER:
+            continue
+        if config.resource_name:
+            lines.append(f"  broker {config.resource_name}: {config.key}")
+        elif not config.HasField("value"):
+            lines.append(f"  all brokers: {config.key}")
+    return sorted(lines)

@@ -31,6 +31,7 @@ from ...broker.bucket.round_objects import (
     encode,
     image_of,
     named_clusters,
+    remove_secret,
     round_names,
 )
 from ...broker.bucket.store import Store, UnreadableObjectError
@@ -83,6 +84,7 @@ class Machine:
     controllers: Sequence[tuple[ControllerConfig, DurableFiles]]
     is_for_tests: bool = False
     users: Sequence[ScramCredential] = ()  # they get these passwords; only if all controllers are on this machine
+    check_metadata: Callable[[MetadataImage], None] = lambda _: None  # raises to refuse a round before it is written
 
     async def restore(
         self,
@@ -115,6 +117,8 @@ class Machine:
             tried.add(name := usable[-1])
             try:
                 state = decode(Round, name.key, await self.store.get(name.key))
+                for record in state.records:  # the rounds of Klamm 0.1.0 have secrets
+                    remove_secret(record)
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
                 plan.newest_number = names[-1].number
                 self._adjust(plan.round, left_out)
@@ -170,6 +174,7 @@ class Machine:
 
     async def _carry_out(self, plan: RestorePlan, *, is_first: bool) -> Restored:
         old = image_of(plan.round)
+        self.check_metadata(old)
         secret = secrets.token_bytes(SECRET_BYTES)
         recovery = plan_restore(old, plan.cluster_id, plan.racks, self.users, secret)
         async with AsyncExitStack() as stack:

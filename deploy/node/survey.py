@@ -142,7 +142,7 @@ def controller_folder(config: ControllerConfig, disk: DurableFiles) -> Controlle
 
 
 def encode_report(survey: Survey) -> str:
-    """Returns the text of a report. It contains the keys that are derived from the users' passwords."""
+    """Returns the text of a report. It is meant for another node, and contains the secrets in the metadata."""
     return f"{_REPORT_BEGIN}\n{base64.encodebytes(zlib.compress(survey.SerializeToString())).decode()}{_REPORT_END}\n"
 
 

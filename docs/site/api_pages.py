@@ -171,7 +171,7 @@ SECTIONS: Final = {
             "users",
             "users",
             "Manage users and their passwords.",
-            """set_password delete_password describe_user_scram_credentials export_scram_credentials
+            """set_password delete_password replace_secret describe_user_scram_credentials export_scram_credentials
             import_scram_credentials""",
             "UserScramCredential, StoredCredential",
         ),

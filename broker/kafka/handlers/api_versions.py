@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any, Final
 
-from ....cluster.features import METADATA_VERSION, METADATA_VERSION_FEATURE
+from ....cluster.features import KAFKA_METADATA_VERSION, METADATA_VERSION_FEATURE
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ..context import RequestContext
@@ -40,7 +40,7 @@ _LOWEST_LISTED_METADATA_VERSION: Final = 24
 """4.0-IV2. Like the minimum of 0 for the other features, it is only listed: no cluster can be lowered to it."""
 _SUPPORTED_LEVELS: Final = {
     **{name: (0, level) for name, level in FIXED_LEVELS.items()},
-    METADATA_VERSION_FEATURE: (_LOWEST_LISTED_METADATA_VERSION, METADATA_VERSION),
+    METADATA_VERSION_FEATURE: (_LOWEST_LISTED_METADATA_VERSION, KAFKA_METADATA_VERSION),
 }
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
@@ -51,7 +51,7 @@ def handle(request: Any, context: RequestContext) -> bytes:
     if version >= 3 and (error := _error(request, context)):
         return encode_error(version, error)
     image = context.broker.image()
-    return _encode_all(version, image.metadata_version, image.end_offset)
+    return _encode_all(version, min(image.metadata_version, KAFKA_METADATA_VERSION), image.end_offset)
 
 
 def _error(request: Any, context: RequestContext) -> ErrorCode:

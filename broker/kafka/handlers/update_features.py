@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ....cluster.features import METADATA_VERSION_FEATURE
+from ....cluster.features import KAFKA_METADATA_VERSION, METADATA_VERSION_FEATURE
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.command_pb2 import Command, UpdateFeaturesCommand
 from ....proto.errors import ErrorCode
@@ -31,7 +31,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     wanted = updates.pop(METADATA_VERSION_FEATURE, None)
     if problem := _fixed_level_problem(updates):
         return _response(request, context, ErrorCode.INVALID_UPDATE_VERSION, problem)
-    if wanted is None:
+    if wanted is None or wanted.max_version_level == KAFKA_METADATA_VERSION:  # every cluster has reached that
         return _response(request, context, ErrorCode.NONE, "")
     command = UpdateFeaturesCommand(
         metadata_version=wanted.max_version_level,

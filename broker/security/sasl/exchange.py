@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
+
+LIFETIME_MS_MAX: Final = 3_600_000
+"""The longest time for which a login over gRPC is valid."""
 
 
 class LoginError(Exception):

@@ -70,6 +70,8 @@ class Copied:
     """Compacted topics whose last backup is older than their tombstone retention."""
     repaired: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that were copied again."""
+    secret_settings: list[str] = field(default_factory=list)
+    """The names of the settings that were left out because they hold secrets."""
     lost: list[str] = field(default_factory=list)
     """The offsets that damaged files had lost, and that the cluster no longer has. Later backups do not report them
     again, but a restore does.
@@ -340,6 +342,9 @@ async def _describe(
     everywhere = ConfigResource(ConfigResourceType.BROKER, "")
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
     described = await admin.describe_configs([everywhere, *resources])
+    for entry in described[everywhere]:
+        if entry.is_sensitive and entry.source == "CLUSTER":
+            copied.secret_settings.append(entry.name)
     return Manifest(
         cluster_id=cluster_id,
         time=datetime.now(UTC).isoformat(timespec="seconds"),
@@ -398,9 +403,9 @@ async def _offsets(
 
 
 def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:
-    """Returns the settings that have this source, without those for moves and copies that are in progress."""
+    """Returns the settings that have this source, without secrets and those of moves and copies in progress."""
     own = (entry for entry in entries if entry.source == source and entry.name != COPY_OF)
-    return {entry.name: entry.value for entry in own if _THROTTLED not in entry.name}
+    return {entry.name: entry.value for entry in own if _THROTTLED not in entry.name and not entry.is_sensitive}
 
 
 async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:

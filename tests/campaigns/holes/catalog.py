@@ -47,8 +47,8 @@ OF_APACHE_KAFKA: Final = (
     Hole(
         "test_secrets_are_shown_to_nobody",
         "broker/membership/config_description.py",
-        "if key.is_sensitive:",
-        "if False:",
+        'is_secret(config.name, value or "")',
+        "False",
     ),
     Hole(
         "test_only_a_comparison_in_constant_time_decides",
@@ -141,7 +141,7 @@ OF_KLAMM: Final = (
         "broker/rpc/memory_guard.py",
         "connection.is_expelled or not calls.take(connection, connection.user, 1)",
     ),
-    Hole("test_no_message_quotes_a_secret", _NODE_CONFIG, "if key.is_sensitive or ", "if "),
+    Hole("test_no_message_quotes_a_secret", _NODE_CONFIG, "key.is_sensitive or is_secret(key.name, text)", "False"),
     without_check(
         "test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives",
         "broker/security/login_state.py",

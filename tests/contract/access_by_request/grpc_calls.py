@@ -354,6 +354,11 @@ GRPC_CALLS: Final = (
         request=lambda r: messages.ImportScramCredentialsRequest(command=_stored_user(r), timeout_ms=_TIMEOUT_MS),
     ),
     Row(
+        api="ReplaceSecret",
+        rights=(ALTER_CLUSTER,),
+        request=lambda _: messages.ReplaceSecretRequest(timeout_ms=_TIMEOUT_MS),
+    ),
+    Row(
         api="ListConfigResources",
         rights=(DESCRIBE_CLUSTER_CONFIGS,),
         request=lambda _: messages.ListConfigResourcesRequest(),

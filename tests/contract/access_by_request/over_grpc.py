@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator, Mapping
-from types import SimpleNamespace
+from dataclasses import replace
 from typing import Any, Final, cast
 
 import grpc
@@ -39,6 +39,7 @@ from klamm.broker.security.login_token import LoginTokens
 from klamm.client.network.login import ClientLogin, Metadata
 from klamm.client.network.transport import ended_while_writing
 from klamm.client.security import Security
+from klamm.cluster.image import MetadataImage
 from klamm.cluster.process import standard_services
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.proto import broker_pb2, records_pb2
@@ -100,9 +101,11 @@ async def outcomes(address: str, security: Security, resources: Mapping[str, Res
                 outcome = await _once_created(outcome, channel, known[row.api], row, metadata)
             found[row.name][state] = outcome
 
+        (last,) = (row for row in CALLS if row.api == "ReplaceSecret")  # it ends all logins
         sent = [(row, state) for row in CALLS for state in row.states]
         await asyncio.gather(*(call(row, state) for row, state in sent if state != ALL_RIGHTS))
-        await asyncio.gather(*(call(row, state) for row, state in sent if state == ALL_RIGHTS))
+        await asyncio.gather(*(call(row, state) for row, state in sent if state == ALL_RIGHTS and row is not last))
+        await call(last, ALL_RIGHTS)
         return found
 
 
@@ -129,8 +132,8 @@ def _forged_token() -> str:
     """What a client can make that knows the format of tokens, but neither the password nor the brokers' secret."""
     mechanism = ScramMechanism.SCRAM_SHA_256
     credential = ScramCredential.of_salted_password(NOBODY, mechanism, b"wrong", b"salt", 4096)
-    image = SimpleNamespace(secret=b"guessed", scram_credentials={(NOBODY, mechanism): credential})
-    return LoginTokens(lambda: cast(Any, image)).issue(NOBODY, int(time.time() * 1000) + 60_000)
+    image = replace(MetadataImage.empty(), secret=b"guessed", scram_credentials={(NOBODY, mechanism): credential})
+    return LoginTokens(lambda: image).issue(NOBODY, int(time.time() * 1000) + 60_000)
 
 
 async def _outcome(

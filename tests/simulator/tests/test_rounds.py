@@ -187,7 +187,8 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
         new = rounds_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
         assert (new.image.scram_credentials, new.image.quotas) == (old.image.scram_credentials, old.image.quotas)
-        assert new.image.topic_overrides("t") == {"retention.ms": "123456789"} and new.image.secret == old.image.secret
+        assert new.image.topic_overrides("t") == {"retention.ms": "123456789"}
+        assert new.image.secret not in (b"", old.image.secret)
 
     run(scenario)
 

@@ -33,6 +33,7 @@ from klamm.proto.broker_pb2 import (
     ProducerHeartbeat,
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub
+from klamm.proto.command_pb2 import ReplaceSecretCommand
 from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
 from klamm.transport.channels import client_channel
@@ -484,3 +485,20 @@ async def heartbeat_of_a_new_producer(served: Served, stub: Any) -> ProducerHear
     return ProducerHeartbeat(
         transactional_id="a", producer_id=producer.producer_id, producer_epoch=producer.producer_epoch
     )
+
+
+@pytest.mark.slow
+def test_the_login_of_an_open_stream_ends_when_the_secret_is_replaced(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        cluster = served.broker.cluster
+        expires_ms = served.broker.context.clock.wall_ms() + 600_000
+        token = LoginTokens(lambda: cluster.image).issue(USER, expires_ms)
+        metadata = (("authorization", f"Bearer {token}"),)
+        stream: Any = SimpleNamespace(peer=lambda: "ipv4:10.0.0.1:1", invocation_metadata=lambda: metadata)
+        check = served.guard._logins.checker(stream)
+        check()
+        cluster.run(replace_secret=ReplaceSecretCommand(secret=b"n" * 32))
+        with pytest.raises(LoginError):
+            check()
+
+    run(tmp_path, SASL, test)

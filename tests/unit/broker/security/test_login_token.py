@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import hmac
 import struct
+from dataclasses import replace
 
 import pytest
 from klamm.broker.security.login_token import LoginTokens
 from klamm.broker.security.sasl.exchange import LoginError
+from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import cluster_record, scram_credential_record
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
@@ -81,3 +83,29 @@ def test_the_token_of_a_user_in_jaas_ends_with_the_password() -> None:
     for users in ({"cy": "new"}, {}):
         with pytest.raises(LoginError):
             LoginTokens(lambda: image, jaas_users=users).check(token, 999)
+
+
+def tokens_of(cluster_id: str, metadata_version: int = METADATA_VERSION) -> LoginTokens:
+    image = replace(MetadataImage.empty(), cluster_id=cluster_id, secret=b"s" * 32, metadata_version=metadata_version)
+    return LoginTokens(lambda: image, has_provider=True)
+
+
+def test_a_token_is_refused_by_another_cluster_with_the_same_secret() -> None:
+    token = tokens_of("a" * 22).issue("ann", 1000, of_provider=True)
+    assert tokens_of("a" * 22).check(token, 999).user == "ann"
+    with pytest.raises(LoginError):
+        tokens_of("b" * 22).check(token, 999)
+
+
+def test_tokens_are_signed_as_by_the_first_release_until_the_upgrade_is_finalized() -> None:
+    text = struct.pack(">Bq", 2, 1000) + b"ann"
+    key = hmac.digest(b"s" * 32, b"login token\0identity provider", "sha256")
+    token = base64.urlsafe_b64encode(hmac.digest(key, text, "sha256") + text).decode()
+    assert tokens_of("a" * 22, FIRST_METADATA_VERSION).issue("ann", 1000, of_provider=True) == token
+
+
+def test_a_token_that_lasts_longer_than_a_login_is_refused() -> None:
+    tokens = tokens_of("a" * 22)
+    assert tokens.check(tokens.issue("ann", 70 * 60_000, of_provider=True), 0).user == "ann"
+    with pytest.raises(LoginError, match="lasts longer"):
+        tokens.check(tokens.issue("ann", 71 * 60_000, of_provider=True), 0)

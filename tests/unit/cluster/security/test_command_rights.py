@@ -80,6 +80,7 @@ def commands(image: MetadataImage) -> list[tuple[dict[str, Any], Operation, Erro
         ({"alter_scram_credentials": pb.AlterScramCredentialsCommand()}, Operation.ALTER, CLUSTER),
         ({"alter_client_quotas": pb.AlterClientQuotasCommand()}, Operation.ALTER_CONFIGS, CLUSTER),
         ({"update_features": pb.UpdateFeaturesCommand()}, Operation.ALTER, CLUSTER),
+        ({"replace_secret": pb.ReplaceSecretCommand()}, Operation.ALTER, CLUSTER),
         ({"set_broker_maintenance": pb.SetBrokerMaintenanceCommand()}, Operation.ALTER, CLUSTER),
         ({"add_controller": pb.AddControllerCommand()}, Operation.ALTER, CLUSTER),
         ({"remove_controller": pb.RemoveControllerCommand()}, Operation.ALTER, CLUSTER),

@@ -38,6 +38,7 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
         "create_acls",
         "delete_acls",
         "alter_scram_credentials",
+        "replace_secret",
         "alter_client_quotas",
         "update_features",
         "set_broker_maintenance",
