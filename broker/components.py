@@ -119,6 +119,7 @@ class BrokerComponents:
         self._configs_seen: object = None
         self._forwarding = ForwardingService()
         self._authorizer = Authorizer(config.authorization, self.image, clock)
+        self._quotas = ClientQuotas(self.image, clock)
         self._build_lifecycle()
         self._build_replication()
         self._build_metadata(file_system)
@@ -269,7 +270,7 @@ class BrokerComponents:
             self._producer_ids.next_id,
             config.network,
         )
-        self.movers = Movers(self.replica_manager, self.forwarder, self._clock, self._fail)
+        self.movers = Movers(self.replica_manager, self.forwarder, self._clock, self._fail, config.waiting_bytes_max)
         self.metadata.add_listener(self.movers.metadata_applied)
         ask_broker = partial(ask_over, self.forwarder.links)
         self.groups = GroupCoordinator(
@@ -300,6 +301,7 @@ class BrokerComponents:
             forwarder=self.forwarder,
             submit=self._commands.submit,
             authorizer=self._authorizer,
+            quotas=self._quotas,
             settings=self.groups.settings.of,
             image=self.image,
             clock=self._clock,
@@ -323,7 +325,7 @@ class BrokerComponents:
         self.connections = ConnectionWatch(config.grpc_limits, memory, has_logins=has_logins)
         authorizer = self._authorizer
         self.metadata.add_listener(authorizer.metadata_applied)
-        quotas = ClientQuotas(self.image, self._clock)
+        quotas = self._quotas
         warnings = ClientWarnings(self._clock)
         self.kafka_context = BrokerContext(
             broker_id=config.node_id,
@@ -419,7 +421,7 @@ class BrokerComponents:
         watch = self.connections
         budgets: list[Budget[Any]] = [grpc.responses, grpc.large.budget, grpc.calls, grpc.requests, grpc.unprepared]
         budgets += watch.arriving, watch.places, self.share_manager.sessions
-        budgets += context.fetch_sessions.budget, context.share_sessions.budget
+        budgets += context.fetch_sessions.budget, context.share_sessions.budget, self.movers.memory
         if (kafka := self._kafka) is not None:
             budgets += kafka.limits.requests, kafka.limits.paused, kafka.limits.places, kafka.unauthenticated.memory
         return budgets

@@ -39,6 +39,7 @@ from ..cluster.settings.setting import build, derived_from, key_of, keys_of, sec
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..cluster.topic_tuning import WITHOUT_EFFECT
+from ..proto.delays import DEFAULT_WAITING_BYTES_MAX, WAITING_BYTES_LIMIT
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import (
     GRPC_EXTERNAL_LISTENER,
@@ -230,6 +231,12 @@ class BrokerConfig:
     )
     auto_create_topics: bool = setting(
         "auto.create.topics.enable", True, parse_bool, "Whether a missing topic is created when a client first uses it."
+    )
+    waiting_bytes_max: int = setting(
+        WAITING_BYTES_LIMIT,
+        DEFAULT_WAITING_BYTES_MAX,
+        parse_int(minimum=1, maximum=2**63 - 1),
+        "How many bytes of delayed records may wait for one topic before its inbox refuses more.",
     )
     validates_records: bool = setting(
         "record.validation.enable",

@@ -11,6 +11,7 @@ BACKOFF: Final = "share.retry.backoff.ms"
 BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
+TOPICS: Final = "share.queue.topics"
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 """A setting of topics."""
 

@@ -5,8 +5,16 @@ Kafka accepts any name as a setting, and drops the records if the topic is unfit
 
 from __future__ import annotations
 
-from .group_settings import DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, GroupSettings
+from .group_settings import (
+    DEAD_LETTER_AUTO_CREATE,
+    DEAD_LETTER_PREFIX,
+    DEAD_LETTER_TOPIC,
+    QUEUE_TOPICS,
+    GroupSettings,
+    queue_topics,
+)
 from .image import MetadataImage
+from .records import CONFIG_RESOURCE_GROUP
 from .topic_config import DEAD_LETTER_ENABLE
 from .topic_names import topic_name_error
 
@@ -31,3 +39,13 @@ def dead_letter_problem(settings: GroupSettings, image: MetadataImage) -> str | 
     if not image.topic_config(name).errors_deadletterqueue_group_enable:
         return f"The topic {name!r} takes no dead letters: give it the setting {DEAD_LETTER_ENABLE}=true"
     return None
+
+
+def dead_letter_sources(image: MetadataImage, name: str) -> set[str]:
+    """Returns the topics of the queues that send their dead letters to this topic."""
+    sources: set[str] = set()
+    if DEAD_LETTER_ENABLE in image.topic_overrides(name):
+        for (kind, group_id), settings in image.configs.items():
+            if kind == CONFIG_RESOURCE_GROUP and settings.get(DEAD_LETTER_TOPIC, "").strip() == name:
+                sources.update(queue_topics(group_id, settings.get(QUEUE_TOPICS, "")))
+    return sources

@@ -19,5 +19,7 @@ FIRST_METADATA_VERSION: Final = 33
 """The level of Klamm's first release."""
 REPLACEABLE_SECRET_VERSION: Final = 34
 """From this level on, the cluster's secret can be replaced, and login tokens are signed with the cluster's id."""
+QUEUE_TOPICS_VERSION: Final = 34
+"""From this level on, groups can have the setting share.queue.topics."""
 METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

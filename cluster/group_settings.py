@@ -35,7 +35,8 @@ DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
-AUTHOR_KEYS: Final = {name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY)}
+QUEUE_TOPICS: Final = "share.queue.topics"
+AUTHOR_KEYS: Final = {name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS)}
 """Brokers act on these settings with the rights of the user who has set them. The controllers store that user under a
 second key, which clients can neither see nor change."""
 
@@ -83,7 +84,12 @@ def offset_reset_duration_ms(reset: str) -> int:
     return round(sum(float(text[:-1].replace(",", ".")) * unit_ms for text, unit_ms in parts if text))
 
 
-def _tags(text: str) -> str:
+def queue_topics(group_id: str, listed: str) -> list[str]:
+    """Returns the topics that a queue was set up for, given its value of share.queue.topics."""
+    return [topic.strip() for topic in listed.split(",")] if listed.strip() else [group_id]
+
+
+def _names(text: str) -> str:
     words = [word.strip() for word in text.split(",")] if text.strip() else []
     if "" in words or len(set(words)) < len(words):
         raise ValueError("must be a list of different names")
@@ -243,6 +249,16 @@ class GroupSettings:
         highest=Limit("group.share.max.partition.max.record.locks", 4_000),
         doc="How many records of a partition a share group may hold.",
     )
+    share_queue_topics: str = _group_setting(
+        QUEUE_TOPICS,
+        ValueType("list", _names),
+        default="",
+        has_broker_default=False,
+        is_klamm_only=True,
+        doc="The topics that a queue was set up for; if it is empty, the one with the group's name. With ACLs, "
+        "released jobs use the ladder only in these topics, and while the user who has set this may write to them.",
+    )
+    share_queue_topics_author: Author
     share_record_lock_duration_ms: int = _group_setting(
         "share.record.lock.duration.ms",
         integer(minimum=1_000),
@@ -315,7 +331,7 @@ class GroupSettings:
     )
     streams_rack_aware_assignment_tags: str = _group_setting(
         "streams.rack.aware.assignment.tags",
-        ValueType("list", _tags),
+        ValueType("list", _names),
         default="",
         doc="Client tags. A streams group spreads the copies of a task over clients with different values for them.",
     )
@@ -344,6 +360,13 @@ class GroupSettings:
         values[DEAD_LETTER_PREFIX] = broker.get(DEAD_LETTER_PREFIX, "dlq.")
         values[DEAD_LETTER_AUTO_CREATE] = broker.get(DEAD_LETTER_AUTO_CREATE, False)
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
+
+    @property
+    def retry_author(self) -> Author:
+        """The user in whose name released jobs are written again."""
+        if self.share_queue_topics:
+            return self.share_queue_topics_author
+        return self.errors_deadletterqueue_copy_record_enable_author  # every setup of a queue has set this
 
     def text(self, name: str) -> str:
         """Returns the value of a key, as text."""

@@ -10,13 +10,13 @@ from typing import Final, NamedTuple
 from ..client.structs import SCHEMAS_TOPIC
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
-from ..proto.copies import COPY_OF, RESTORE_PREFIX
+from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX
 from ..proto.delays import BINDING, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
-from .target import FOR_DELAYS, Target, TargetTopic
+from .target import Target, TargetTopic
 
 _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}

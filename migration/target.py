@@ -19,7 +19,7 @@ from ..client.network.loop_thread import loop_thread
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
 from ..cluster.topic_config import TOPIC_CONFIG_KEYS
 from ..proto import broker_pb2 as pb
-from ..proto.copies import COPY_OF
+from ..proto.copies import COPY_OF, FOR_DELAYS
 from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
 from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
@@ -27,8 +27,6 @@ from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
 NOTES: Final = "klamm-migrate"
 PROMOTIONS: Final = "klamm-migrate-promoted"
 """The group with the ends of promoted partitions. It is separate, so that a running copier cannot overwrite them."""
-FOR_DELAYS: Final = "/delays"
-"""Ends the value of `klamm.copy.of` if the source is an inbox or a ladder. The copy is bound when it is promoted."""
 _SILENCE_MS_MAX: Final = 90_000
 _PER_REQUEST: Final = 200
 _TEXT_LENGTH_MAX: Final = 800

@@ -13,6 +13,8 @@ COPY_OF: Final = "klamm.copy.of"
 
 It can only be set when the topic is created, because the controllers cannot know that a topic has no records.
 """
+FOR_DELAYS: Final = "/delays"
+"""Ends the value of `klamm.copy.of` if the source is an inbox or a ladder. The copy is bound when it is promoted."""
 RESTORE_PREFIX: Final = "backup "
 """How its value begins during a restore. A topic that exists can get such a value: the restore then asks the leaders
 whether it is still empty. Deleting it and creating it again could lose a record that a producer has just written."""

@@ -3,7 +3,7 @@
 This module also names the group that records which dead letters were sent back.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 PREFIX: Final = "__dlq.errors."
@@ -15,13 +15,21 @@ DELIVERY_COUNT: Final = f"{PREFIX}delivery.count"
 MESSAGE: Final = f"{PREFIX}message"
 COPY_MISSING: Final = f"{PREFIX}copy.missing"
 """Klamm's own: why a letter that should be a copy is none."""
+EARLIER_TOPICS: Final = f"{PREFIX}earlier.topics"
+"""Klamm's own: where the record came from if it was a dead letter already, with commas. Their masks still apply."""
 
 PROGRESS_PREFIX: Final = "klamm-sent-back."
 """With the name of a queue, this is the consumer group and the transactional id that send dead letters back."""
 
 
+def source_topics(headers: Iterable[tuple[str, bytes | None]]) -> list[str]:
+    """Returns the topics that a dead letter has passed through, or none for any other record."""
+    lists = (value.decode("ascii", "ignore") for name, value in headers if value and name in (TOPIC, EARLIER_TOPICS))
+    return sorted({topic for listed in lists for topic in listed.split(",")})
+
+
 def letter_headers(
-    original: Iterable[tuple[str, bytes | None]],
+    original: Sequence[tuple[str, bytes | None]],
     *,
     topic: str,
     partition: int,
@@ -42,6 +50,8 @@ def letter_headers(
     }
     if copy_missing:
         facts[COPY_MISSING] = copy_missing
+    if earlier := source_topics(original):
+        facts[EARLIER_TOPICS] = ",".join(earlier)
     # The record may be a dead letter itself, or a producer may have forged such headers.
     headers = [(name, value) for name, value in original if not name.startswith(PREFIX)]
     headers.extend((name, str(fact).encode(errors="replace")) for name, fact in facts.items())

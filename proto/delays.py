@@ -32,10 +32,18 @@ REQUIRED_SETTINGS: Final = {
 SIZE_LIMITS: Final = ("max.message.bytes", "max.decompressed.message.bytes")
 """The settings that an inbox takes over from T."""
 
+WAITING_BYTES_LIMIT: Final = "delay.max.waiting.bytes"
+DEFAULT_WAITING_BYTES_MAX: Final = 10 * 1024**3
+
 _NAME: Final = DELIVER_AFTER.encode()
 _DIGITS_MAX: Final = 19
 _HEADERS_MAX: Final = 20_000
 """Reading more would block the event loop."""
+
+
+def names_for_rules(topic: str) -> tuple[str, ...]:
+    """Returns the names whose rules cover a topic, for programs that recognize an inbox or a ladder by its name."""
+    return (topic, topic.rpartition(".")[0]) if topic.endswith(SUFFIXES) else (topic,)
 
 
 def setup_advice(topic: str) -> str:

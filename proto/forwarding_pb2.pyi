@@ -173,6 +173,7 @@ class ForwardedRequest(_message.Message):
     PARTITIONS_ADDED_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
+    MEASURE_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
@@ -219,6 +220,10 @@ class ForwardedRequest(_message.Message):
     def moved(self) -> Global___ForwardedMove: ...
     @_builtins.property
     def round(self) -> _rounds_pb2.RoundRequest: ...
+    @_builtins.property
+    def measure(self) -> Global___ForwardedPartition:
+        """asks how many bytes wait in a partition of an inbox or a ladder"""
+
     def __init__(
         self,
         *,
@@ -238,14 +243,15 @@ class ForwardedRequest(_message.Message):
         partitions_added: _transactions_pb2.AddedPartitions | None = ...,
         moved: Global___ForwardedMove | None = ...,
         round: _rounds_pb2.RoundRequest | None = ...,
+        measure: Global___ForwardedPartition | None = ...,
         lost_take: _builtins.int = ...,
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -292,6 +298,7 @@ class ForwardedResponse(_message.Message):
     TOO_LARGE_BYTES_FIELD_NUMBER: _builtins.int
     SHARE_STATE_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
+    WAITING_BYTES_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
@@ -305,6 +312,8 @@ class ForwardedResponse(_message.Message):
     """read, take: the size of the next record, if that is more than `record_bytes_max` (0: no limit). The broker that asks
     makes room, and asks again.
     """
+    waiting_bytes: _builtins.int
+    """measure"""
     @_builtins.property
     def read(self) -> _records_pb2.ReadResponse: ...
     @_builtins.property
@@ -344,10 +353,11 @@ class ForwardedResponse(_message.Message):
         too_large_bytes: _builtins.int = ...,
         share_state: _share_state_pb2.ShareStateResponse | None = ...,
         round: _rounds_pb2.RoundResponse | None = ...,
+        waiting_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

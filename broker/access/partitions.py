@@ -38,7 +38,6 @@ from ..replication.record_deletion import RecordDeletion, RecordDeletionOutcome
 from ..replication.transactions.verification import ProducerTransaction
 
 if TYPE_CHECKING:
-    from ...cluster.security.access_rules import AccessRules
     from ..log.producers.producer_entry import ProducerEntry
     from ..replication.replica_manager import ReplicaManager
     from .client import Client
@@ -68,9 +67,9 @@ class ClientPartitions:
 
     __slots__ = (
         "_client",
+        "_generation",
         "_readable",
         "_replicas",
-        "_rules",
         "_transactional_ids",
         "_unwatched",
         "_watch",
@@ -84,20 +83,20 @@ class ClientPartitions:
         self._watch = watch
         self.owner = client.identity.owner
         self._unwatched = 0  # requests without acks=all that pass before the watch sees the next
-        self._rules: AccessRules | None = None  # those that allowed everything below
+        self._generation = 0  # of the authorizer, when it allowed everything below
         self._readable: set[str] = set()
         self._writable: set[str] = set()
         self._transactional_ids: set[str] = set()
 
     def _are_checked(self) -> bool:
         """Returns False if everybody may do everything. Forgets what older rules allowed."""
-        rules = self._client.authorizer.rules
-        if rules is not self._rules:
-            self._rules = rules
+        generation = self._client.authorizer.generation
+        if generation != self._generation:
+            self._generation = generation
             self._readable = set()
             self._writable = set()
             self._transactional_ids = set()
-        return rules is not None
+        return generation > 0
 
     # --- produce ---------------------------------------------------------------------------------------------
 
@@ -156,8 +155,6 @@ class ClientPartitions:
         :param is_tool: the client says that it is one of Kafka's tools, which write to internal topics. That proves
             nothing, so it also needs a right. Otherwise only coordinators write there.
         """
-        if topic.endswith(SUFFIXES) and (target := target_of(self._replicas.partitions.image, topic)) is not None:
-            return self.produce_error(target, transaction) or self._delay_error(topic)
         if self._are_checked():
             if transaction is not None and transaction.transactional_id not in self._transactional_ids:
                 if self._client.transactional_id_error(Operation.WRITE, transaction.transactional_id):
@@ -167,6 +164,8 @@ class ClientPartitions:
                 if not self._client.may(Operation.WRITE, ResourceType.TOPIC, topic):
                     return _REFUSED
                 _remember(self._writable, topic)
+        if topic.endswith(SUFFIXES) and target_of(self._replicas.partitions.image, topic) is not None:
+            return self._delay_error(topic)
         if topic not in INTERNAL_TOPICS or (
             is_tool and self._client.may(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
         ):
@@ -174,14 +173,15 @@ class ClientPartitions:
         return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
 
     def _delay_error(self, topic: str) -> ProduceOutcome | None:
-        """Refuses records for a ladder, and for an inbox whose records would not be delivered."""
+        """Refuses records for a ladder, and for an inbox that is full or whose records would not be delivered."""
         if topic.endswith(LADDER_SUFFIX):
             return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Only brokers write to {topic}")
         try:
             route_of(self._replicas.partitions.image, topic)
         except InvalidTopicError as error:
             return ProduceOutcome(error.error_code, str(error))
-        return None
+        refusal = self._replicas.inbox_refusal(topic)
+        return ProduceOutcome(ErrorCode.POLICY_VIOLATION, refusal) if refusal else None
 
     def takes(self, beginning: PartitionProduce, size_bytes: int, transaction: ProducerTransaction | None) -> bool:
         """Returns False if such a batch would be refused for the client's rights, its size, or another leader."""

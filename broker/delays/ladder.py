@@ -15,13 +15,17 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ...proto.delays import DELIVER_AFTER, LEVELS, find_deliver_after
-from ...proto.records.batch import MAGIC_V2, RecordBatchHeader, signed_batch
+from ...proto.records.batch import COMPRESSION_MASK, MAGIC_V2, RecordBatchHeader, signed_batch
 from ...proto.records.key_hash import partition_for_key
 from ...proto.records.scan import write_varint
 
 WAITS_MS: Final = tuple(1_000 * 4**level for level in range(LEVELS))
 STEP_BYTES: Final = 256 * 1024
-"""A step ends with the record that reaches this size."""
+"""A step ends with the record that reaches this size. Compressed records count with their share of the batch."""
+_RATIO_MAX: Final = 16
+"""However well records are compressed, a step holds at most this many times `STEP_BYTES` of them."""
+_RECORD_BYTES_MIN: Final = 32
+"""Each record counts at least this much, which limits their number in a step."""
 RETRY_FLAG: Final = 0x4000
 """A bit of a batch's attributes that Kafka does not use. All its records are copies of jobs (`retry_copy.py`)."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
@@ -46,11 +50,25 @@ def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
     return max(0, appended_ms + wait_ms - now_ms)
 
 
+class Source(NamedTuple):
+    """What moved records keep of the batch that they come from."""
+
+    attributes: int
+    ratio: int  # by which their compression has shrunk them
+
+    @classmethod
+    def of(cls, header: RecordBatchHeader, uncompressed_bytes: int) -> Source:
+        attributes = header.attributes & (RETRY_FLAG | COMPRESSION_MASK)
+        if attributes & RETRY_FLAG:
+            return cls(attributes, 1)  # share groups decompress such batches on the event loop, so they stay small
+        return cls(attributes, max(1, min(uncompressed_bytes // header.size_bytes, _RATIO_MAX)))
+
+
 class Destination(NamedTuple):
     """Where a batch of moved records goes."""
 
     partition: int  # of the topic, or the level of the ladder
-    flag: int  # `RETRY_FLAG` or 0
+    attributes: int  # the codec and the `RETRY_FLAG` of the batch that they come from
 
 
 class Step:
@@ -65,8 +83,9 @@ class Step:
         self.due: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the topic
         self.waiting: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the ladder
         self.size_bytes = 0
+        self.memory_bytes = 0
 
-    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, flag: int) -> None:
+    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, source: Source) -> None:
         """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
         key_at, digits_at, digits = find_deliver_after(records, start)
         body = records[key_at:end]
@@ -74,12 +93,13 @@ class Step:
         if skipped_ms and digits:
             new_digits = b"%0*d" % (len(digits), due_ms)  # equally long, so that the header's length stays right
             body = records[key_at:digits_at] + new_digits + records[digits_at + len(digits) : end]
-        self.size_bytes += end - start
+        self.size_bytes += max((end - start) // source.ratio, _RECORD_BYTES_MIN)
+        self.memory_bytes += len(body)
         if due_ms > self._now_ms:
             level = level_for(due_ms - self._now_ms, self._level_count)
-            self.waiting[Destination(level, flag)].append(body)
+            self.waiting[Destination(level, source.attributes)].append(body)
         else:
-            self.due[Destination(self._partition_for(key), flag)].append(body)
+            self.due[Destination(self._partition_for(key), source.attributes)].append(body)
 
     def _partition_for(self, key: bytes | None) -> int:
         if key is None:

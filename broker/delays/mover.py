@@ -26,15 +26,19 @@ from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, Forwarded
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import RecordBatchHeader, batches
+from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, Buffer, RecordBatchHeader, batches, parse_header
+from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
+from ...transport.budget import Budget
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
 from ..peers.forwarder import Forwarder
+from ..replication.batches.batch_preparation import in_thread
+from ..replication.batches.topic_compression import recompress
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
-from .ladder import RETRY_FLAG, STEP_BYTES, Step, batch_of, level_for, wait_left_ms
+from .ladder import RETRY_FLAG, STEP_BYTES, Source, Step, batch_of, level_for, wait_left_ms
 
 logger = logging.getLogger(__name__)
 
@@ -45,6 +49,8 @@ PAUSE_MS: Final = 200
 RETRY_MS: Final = 1_000
 REFUSED_WAIT_MS: Final = 16_000
 """A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
+MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
+"""The uncompressed records that all movers hold. Records do not say who wrote them, so each topic has a share."""
 _SLEEP_MS_MAX: Final = 60_000
 """Timers do not follow the wall clock, and stand still while a machine is suspended."""
 _TIMEOUT_MS: Final = 10_000
@@ -60,9 +66,29 @@ class MoverHost:
         self.forwarder: Final = forwarder
         self.image: Final = forwarder.image
         self.clock: Final = clock
+        self.memory: Final = Budget[Mover]("delayed_records", MEMORY_BYTES_MAX)
+        self._short_of_memory: dict[Mover, None] = {}
         # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
         self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
         self.is_paused: Callable[[], bool] = lambda: False
+
+    def reserve(self, mover: Mover, size_bytes: int) -> bool:
+        """Adds to a mover's memory. If that returns False, the mover is woken when some is free."""
+        topic = target_name(mover.topic)
+        if not self.memory.admits(topic, size_bytes):
+            self.memory.report("paused", topic)
+            self._short_of_memory[mover] = None
+            return False
+        self.memory.add(mover, topic, size_bytes)
+        return True
+
+    def release(self, mover: Mover) -> None:
+        """Frees a mover's memory, and wakes those that wait for some, in their order."""
+        if self.memory.amount_of(mover):
+            self.memory.release(mover)
+            for waiting in self._short_of_memory:
+                waiting.wake()
+            self._short_of_memory.clear()
 
 
 class Mover:
@@ -131,7 +157,10 @@ class Mover:
         (outcome,) = self._host.reader.read(Fetch((wanted,), 0, 0, STEP_BYTES, read_committed=True))
         if outcome.error:
             raise error_for(outcome.error, outcome.message)
-        return await self._move_batches(route, outcome, offset)
+        try:
+            return await self._move_batches(route, outcome, offset)
+        finally:
+            self._host.release(self)
 
     async def _move_batches(self, route: Route, outcome: FetchOutcome, first_offset: int) -> int:
         data = bytes(outcome.records)
@@ -149,13 +178,21 @@ class Mover:
                 wait_ms = wait_left_ms(self.name.partition, header.max_timestamp, self._clock.wall_ms())
                 if wait_ms:
                     break
+            # Nothing says how large a compressed batch is before it has been decompressed.
+            if not self._host.reserve(self, DECOMPRESSED_BYTES_MAX if header.compression else header.size_bytes):
+                wait_ms = RETRY_MS
+                break
             last = header
-            if aborted.include(data, position, header) or header.is_control:
+            is_skipped = aborted.include(data, position, header) or header.is_control
+            batch = data[position : position + header.size_bytes]
+            records = b"" if is_skipped else await uncompressed_records(batch, header)
+            self._host.memory.set(self, target_name(self.topic), len(data) + len(records) + step.memory_bytes)
+            if is_skipped:
                 continue
-            records = await uncompressed_records(data[position : position + header.size_bytes], header)
+            source = Source.of(header, len(records))
             for start, end, delta, key, _ in scan_records(records, header.record_count):
                 if header.base_offset + delta >= first_offset:
-                    step.add(records, start, end, key, skipped_ms, header.attributes & RETRY_FLAG)
+                    step.add(records, start, end, key, skipped_ms, source)
                 if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
                     await self._finish(route, step, header.base_offset + delta + 1, header)
                     if not self.is_wanted or self._host.is_paused():
@@ -185,10 +222,10 @@ class Mover:
         if step.due:
             self._step_count += 1
         writes = []
-        for (number, flag), bodies in step.due.items():
-            writes.append(self._write(route, number, flag, bodies, is_due=True))
-        for (level, flag), bodies in step.waiting.items():
-            writes.append(self._write(route, level, flag, bodies, is_due=False))
+        for (number, attributes), bodies in step.due.items():
+            writes.append(self._write(route, number, attributes, bodies, is_due=True))
+        for (level, attributes), bodies in step.waiting.items():
+            writes.append(self._write(route, level, attributes, bodies, is_due=False))
         for result in await asyncio.gather(*writes, return_exceptions=True):
             if result is not None:
                 raise result
@@ -206,15 +243,17 @@ class Mover:
             else:
                 return
 
-    async def _write(self, route: Route, number: int, flag: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+    async def _write(
+        self, route: Route, number: int, attributes: int, bodies: Sequence[bytes], *, is_due: bool
+    ) -> None:
         """Appends to a partition of the topic, or to a level. It tries for as long as the step makes sense."""
         while True:
             try:
-                return await self._append(route, number, flag, bodies, is_due=is_due)
+                return await self._append(route, number, attributes, bodies, is_due=is_due)
             except KafkaError as error:
                 if error.error_code in _REFUSALS and len(bodies) > 1:
                     half = len(bodies) // 2
-                    await self._write(route, number, flag, bodies[:half], is_due=is_due)
+                    await self._write(route, number, attributes, bodies[:half], is_due=is_due)
                     bodies = bodies[half:]
                 elif error.error_code in _REFUSALS and is_due:
                     self._refusal = f"The topic refuses some that are due, and they are tried again: {error}"
@@ -225,13 +264,16 @@ class Mover:
                     destination = "topic" if is_due else "ladder"
                     await self._pause_or_raise(route, f"Writing to the {destination} has failed: {error}")
 
-    async def _append(self, route: Route, number: int, flag: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+    async def _append(
+        self, route: Route, number: int, attributes: int, bodies: Sequence[bytes], *, is_due: bool
+    ) -> None:
         image = self._host.image()
         topic = image.topic_by_id(route.target if is_due else route.ladder)
         if topic is None:
             raise KafkaError("it was deleted")
         number = _working_partition(image, topic, number) if is_due else min(number, len(topic.partitions) - 1)
-        batch = batch_of(bodies, earliest_wall_ms(self._clock), flag)
+        plain = batch_of(bodies, earliest_wall_ms(self._clock), attributes & RETRY_FLAG)
+        batch = await _compressed(plain, attributes & COMPRESSION_MASK)
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError
@@ -260,6 +302,13 @@ class Mover:
             problems.report(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT, message)
         else:
             problems.clear(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT)
+
+
+async def _compressed(batch: bytes, compression: int) -> Buffer:
+    """Returns the batch with the codec of this number."""
+    if not compression:
+        return batch
+    return await in_thread(lambda: recompress(batch, parse_header(batch), COMPRESSION_NAMES[compression]))
 
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:

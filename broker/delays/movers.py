@@ -8,8 +8,9 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from ...cluster.clock import Clock
-from ...cluster.delay_topics import target_of
+from ...cluster.delay_topics import target_name, target_of
 from ...cluster.image import MetadataImage
+from ...proto.delays import DEFAULT_WAITING_BYTES_MAX, INBOX_SUFFIX
 from ...proto.errors import ErrorCode, LeaderNotAvailableError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import TopicId, TopicIdPartition, TopicPartition
@@ -17,6 +18,7 @@ from ...transport.cancellation import end_tasks
 from ..peers.forwarder import Forwarder
 from ..replication.record_deletion import RecordDeletion
 from ..replication.replica_manager import ReplicaManager
+from .backlog import Backlog, waiting_bytes
 from .mover import HAND_OVER_MS, Mover, MoverHost
 
 logger = logging.getLogger(__name__)
@@ -29,16 +31,25 @@ class Movers(MoverHost):
     """The movers of one broker. Call `metadata_applied` for each new image, and `stop` at the end."""
 
     def __init__(
-        self, replicas: ReplicaManager, forwarder: Forwarder, clock: Clock, on_fatal: Callable[[Exception], None]
+        self,
+        replicas: ReplicaManager,
+        forwarder: Forwarder,
+        clock: Clock,
+        on_fatal: Callable[[Exception], None],
+        waiting_bytes_max: int = DEFAULT_WAITING_BYTES_MAX,
     ) -> None:
         super().__init__(replicas, forwarder, clock)
         self._replicas = replicas
         self._on_fatal = on_fatal
         self._movers: dict[TopicIdPartition, Mover] = {}
         self._tasks: dict[Mover, asyncio.Task[None]] = {}
+        self._waiting_bytes_max = waiting_bytes_max
+        self._backlogs: dict[str, Backlog] = {}  # by the name of the inbox
         self._applied = MetadataImage.empty()
         self._is_stopped = False
         forwarder.service.handlers["moved"] = self._delete_moved
+        forwarder.service.handlers["measure"] = self._measure
+        replicas.inbox_refusal = self._inbox_refusal
 
     @property
     def all(self) -> Collection[Mover]:
@@ -72,6 +83,8 @@ class Movers(MoverHost):
     def _start(self, topic: str, key: TopicIdPartition) -> Mover:
         mover = Mover(self, topic, key)
         self._movers[key] = mover
+        if topic.endswith(INBOX_SUFFIX) and topic not in self._backlogs:
+            self._backlogs[topic] = Backlog(self.forwarder, target_name(topic), self._waiting_bytes_max)
         self._tasks[mover] = asyncio.create_task(self._run(mover), name="mover")
         return mover
 
@@ -84,6 +97,8 @@ class Movers(MoverHost):
         finally:
             del self._movers[mover.name]
             del self._tasks[mover]
+            if mover.topic in self._backlogs and all(other.topic != mover.topic for other in self.all):
+                await self._backlogs.pop(mover.topic).stop()
 
     async def stop(self, *, finishes_steps: bool) -> None:
         """Stops all movers. Call it while this broker still leads, because a step that is cut short is repeated."""
@@ -94,6 +109,17 @@ class Movers(MoverHost):
         if finishes_steps and self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
         await end_tasks(*self._tasks.values())
+
+    def _inbox_refusal(self, inbox: str) -> str:
+        backlog = self._backlogs.get(inbox)
+        return "" if backlog is None else backlog.refusal()
+
+    async def _measure(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
+        leading = self.partitions.leading(request.measure.topic, None, request.measure.partition, None)
+        if isinstance(leading, ErrorCode):
+            raise error_for(leading)
+        partition, _ = leading
+        return ForwardedResponse(waiting_bytes=waiting_bytes(partition.log))
 
     async def _delete_moved(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         """Ends a step of this leader or of an earlier one."""

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple
 
 from ...proto import records_pb2
-from ...proto.delays import DELAY_MS_MAX, setup_advice
+from ...proto.delays import DELAY_MS_MAX
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
@@ -142,7 +142,10 @@ class HeldJobs:
 
 def _message_of(error: ErrorCode, topic: str) -> str:
     if error is ErrorCode.INVALID_TOPIC_EXCEPTION:
-        return f"the delay is refused: {topic!r} is compacted, or is not set up for delays. {setup_advice(topic)}"
+        return (
+            f"the delay is refused: {topic!r} is compacted, or no user with Write on it has set up delays for this "
+            f"group. Run `klamm queues setup QUEUE --topic {topic}`"
+        )
     if error is ErrorCode.INVALID_RECORD:
         return "the job is too large to copy, or was delayed too often, so a change of leader would end its delay"
     return error.message

@@ -67,7 +67,7 @@ class JobStream:
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_ending = False
         self._failure: BaseException | None = None
-        self._allowed_by: object = object()  # the rules of access that were checked last
+        self._allowed_in = -1  # the generation of the authorizer
         self._timed = timed
         self._unwritten: deque[_Unwritten] = deque()
         self.caller = caller
@@ -235,14 +235,14 @@ class JobStream:
         It is cheap unless the ACLs have changed.
         """
         view = self.caller.view
-        rules = view.broker.authorizer.rules
-        if rules is self._allowed_by:
+        generation = view.broker.authorizer.generation
+        if generation == self._allowed_in:
             return
         if view.rights.group_error(Operation.READ, self.group_id):
             raise GroupAuthorizationFailedError(f"{view.client.principal} needs Read on the group {self.group_id}")
         for topic in self._topics:
             self.caller.check_readable(topic)
-        self._allowed_by = rules
+        self._allowed_in = generation
 
     def metadata_applied(self, image: MetadataImage) -> None:
         """Follows the topics and their leaders."""

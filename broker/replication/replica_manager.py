@@ -95,6 +95,8 @@ class ReplicaManager:
             on_fatal=on_fatal or _log_fatal,
             full_brokers=full_brokers,
         )
+        # The movers replace this. It says why an inbox takes no more delayed records, or "" if it does.
+        self.inbox_refusal: Callable[[str], str] = lambda _inbox: ""
         self.appender: Final = Appender(self.partitions, clock, verifier)
         self.large_responses: Final = LargeResponses(clock)  # the listeners report theirs
         self.reader: Final = Reader(self.partitions, clock, self.in_touch, self.large_responses)

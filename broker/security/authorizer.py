@@ -1,7 +1,7 @@
 """The one place where a broker decides about access, for Kafka's protocol and for gRPC.
 
 Handlers ask it outside of everything that is shared between clients, such as encoded metadata. Decisions are remembered
-for as long as the rules of access are the same object, so a change counts from the next request on.
+until the ACLs or the settings change, so a change counts from the next request on.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from collections.abc import Callable
 from typing import Final
 
 from ...cluster.clock import Clock
-from ...cluster.delay_topics import target_of
 from ...cluster.image import MetadataImage
 from ...cluster.security.access_rules import AccessRules
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
 from ...cluster.security.audit_trail import AuditTrail, Question
 from ...cluster.security.authorization import Authorization
+from ...cluster.security.derived_topics import is_allowed
 from .identity import ClientIdentity
 
 logger = logging.getLogger(__name__)
@@ -40,6 +40,8 @@ class Authorizer:
         self.denials = 0  # since the start, also those that the log has left out
         self._has_warned = False
         self._rules: AccessRules | None = None
+        self._configs: object = None
+        self._generation = 0
         self._forget_ms = 0
         self._known: dict[Question, bool] = {}
         self._any: dict[tuple[str, str, Operation, ResourceType], bool] = {}
@@ -55,9 +57,17 @@ class Authorizer:
         return self._authorization.enabled
 
     @property
-    def rules(self) -> AccessRules | None:
-        """The present rules; None if everybody may do everything. A decision is right as long as this is the same."""
-        return self._image().access_rules if self._authorization.enabled else None
+    def generation(self) -> int:
+        """A number that changes whenever a decision may have changed. It is 0 if everybody may do everything."""
+        if self._authorization.enabled:
+            image = self._image()
+            # The settings say which topics hold copies of another one's records.
+            if image.access_rules is not self._rules or image.configs is not self._configs:
+                self._rules = image.access_rules
+                self._configs = image.configs
+                self._generation += 1
+                self._forget()
+        return self._generation
 
     def allows(
         self,
@@ -75,22 +85,13 @@ class Authorizer:
         rules = self._current_rules()
         if rules is None or (client.is_local_operator and operation is Operation.DESCRIBE):
             return True  # whoever runs the nodes sees what is wrong with them: `klamm status`
-        if resource_type is ResourceType.TOPIC and (target := target_of(self._image(), name)) is not None:
-            # Write on a topic covers its delayed records, and nothing else does.
-            if operation is Operation.WRITE:
-                name = target
-            elif operation is Operation.DESCRIBE and self.allows(
-                client, operation, resource_type, target, audited=False
-            ):
-                return True
         question = Question(client.principal, client.host, operation, resource_type, name)
         allowed = self._known.get(question)
         if allowed is None:
             if (now_ms := self._clock.monotonic_ms()) >= self._forget_ms:
                 self._forget_ms = now_ms + KEPT_MS
-                self._known = {}
-                self._any = {}
-            allowed = self._authorization.allows(rules, *question)
+                self._forget()
+            allowed = is_allowed(question, self._image(), self._authorization)
             if len(name) <= _NAME_LENGTH_MAX:
                 self._known[question] = allowed
             if allowed:
@@ -131,19 +132,20 @@ class Authorizer:
 
         The audit trail gets nothing: another client is asking.
         """
-        rules = self.rules
-        if rules is None or name is None:
+        if not self.enabled or name is None:
             return self.allows_any(client, operation, resource_type)
-        return self._authorization.allows(rules, client.principal, client.host, operation, resource_type, name)
+        question = Question(client.principal, client.host, operation, resource_type, name)
+        return is_allowed(question, self._image(), self._authorization)
 
     def _current_rules(self) -> AccessRules | None:
-        """Forgets what older rules have decided."""
-        rules = self.rules
-        if rules is not self._rules or len(self._known) + len(self._any) >= DECISIONS_MAX:
-            self._rules = rules
-            self._known = {}
-            self._any = {}
-        return rules
+        """Returns the ACLs, or None if everybody may do everything. Forgets decisions that are old or too many."""
+        if len(self._known) + len(self._any) >= DECISIONS_MAX:
+            self._forget()
+        return self._rules if self.generation else None
+
+    def _forget(self) -> None:
+        self._known = {}
+        self._any = {}
 
     def metadata_applied(self, image: MetadataImage) -> None:
         """Warns once if the cluster has ACLs that this broker does not check. Only its own file can say so."""

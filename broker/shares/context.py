@@ -13,6 +13,7 @@ from ...cluster.process.eager_start import start_eagerly
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...transport.cancellation import end_tasks
 from ..coordination.metadata_refresh import MetadataRefresh
+from .authors import Authors
 from .cut_batches import CutBatches
 from .state_writer import StateWriter
 
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from ..peers.forwarder import Forwarder
     from ..replication.replica_manager import ReplicaManager
     from ..security.authorizer import Authorizer
+    from ..security.client_quotas import ClientQuotas
     from .delivery import AcknowledgeType
     from .stored_state import StateStore
 
@@ -44,6 +46,7 @@ class ShareContext:
         forwarder: Forwarder,
         submit: Submit,
         authorizer: Authorizer,
+        quotas: ClientQuotas,
         settings: Callable[[str], GroupSettings],
         image: Callable[[], MetadataImage],
         clock: Clock,
@@ -62,7 +65,7 @@ class ShareContext:
         self.store = store
         self.forwarder = forwarder
         self.submit = submit
-        self.authorizer = authorizer
+        self.authors = Authors(authorizer, quotas)
         self.settings = settings
         self.image = image
         self.clock = clock

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import TopicImage
-from ...cluster.security.acls import Operation, ResourceType
+from ...cluster.security.acls import Operation
 from ...cluster.topic_config import DEAD_LETTER_ENABLE, TopicConfig
 from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import (
@@ -32,8 +32,6 @@ from ...proto.errors import (
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
-from ..peers.appends import compressed_to_fit
-from ..security.identity import ClientIdentity
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
 from .share_reader import read_copies
@@ -44,7 +42,7 @@ if TYPE_CHECKING:
     from ..coordination.state_topic import Submit
     from ..peers.forwarder import Forwarder
     from ..replication.partition import Partition
-    from ..security.authorizer import Authorizer
+    from .authors import Authors
     from .leased_state import LeasedState
 
 logger = logging.getLogger(__name__)
@@ -68,7 +66,7 @@ class DeadLetterWriter:
         settings: Callable[[], GroupSettings],
         forwarder: Forwarder,
         submit: Submit,
-        authorizer: Authorizer,
+        authors: Authors,
         clock: Clock,
         on_change: Callable[[], None],
         on_problem: Callable[[Partition], None],
@@ -83,7 +81,7 @@ class DeadLetterWriter:
         self._settings = settings
         self._forwarder = forwarder
         self._submit = submit
-        self._authorizer = authorizer
+        self._authors = authors
         self._clock = clock
         self._on_change = on_change
         self._on_problem = on_problem
@@ -119,7 +117,7 @@ class DeadLetterWriter:
         if problem := dead_letter_problem(self._settings(), image):
             return problem
         author = self._settings().errors_deadletterqueue_topic_name_author
-        if not self._may(author, Operation.WRITE, name):
+        if not self._authors.may(author, Operation.WRITE, name):
             return f"The user who has named {name!r} may not write to it: allow that, or name the topic again yourself"
         if name not in image.topics:
             await self._create_topic(name, author)
@@ -134,10 +132,6 @@ class DeadLetterWriter:
             f"The copy of offset {offset} has {self._too_large[offset]} bytes, which is too large for {name!r}: raise "
             "that topic's max.message.bytes, or give the group errors.deadletterqueue.copy.record.enable=false"
         )
-
-    def _may(self, author: Author, operation: Operation, topic: str) -> bool:
-        client = ClientIdentity(author.principal, author.host)
-        return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
 
     def _skip_letters(self, core: SharePartition) -> None:
         """Archives records without dead letters, for a group that reads its own dead-letter topic.
@@ -190,7 +184,7 @@ class DeadLetterWriter:
                 if offset in self._too_large:
                     continue
                 if wants_copies and offset not in copies:
-                    may_copy = all(self._may(author, Operation.READ, self._origin.topic) for author in authors)
+                    may_copy = all(self._authors.may(author, Operation.READ, self._origin.topic) for author in authors)
                     copies = (
                         await read_copies(self._forwarder, self._partition, offset, last_offset, self._timeout_ms)
                         if may_copy
@@ -220,7 +214,8 @@ class DeadLetterWriter:
     async def _append(
         self, core: SharePartition, target: TopicIdPartition, builder: Any, offsets: list[int], bytes_max: int
     ) -> None:
-        batch = await compressed_to_fit(build_batch(builder, 0), bytes_max)
+        author = self._settings().errors_deadletterqueue_topic_name_author
+        batch = await self._authors.admit(author, build_batch(builder, 0), bytes_max)
         try:
             await self._forwarder.append(target, batch, self._timeout_ms)
         except (MessageSizeTooLargeError, RecordListTooLargeError):

@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 from zlib import crc32
 
-from ...cluster.delay_topics import retry_ladder
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
@@ -103,14 +102,15 @@ class LedPartition:
         seed = crc32(f"{self.group_id} {self._leader}".encode())
         self.settings = settings
         self._configs = image.configs
-        has_ladder = retry_ladder(image, self.partition.topic) is not None
+        self._access_rules = image.access_rules
+        has_ladder = self.postponer.ladder() is not None
         self.state.rules = rules_of(settings)._replace(jitter_seed=seed, has_ladder=has_ladder)
         self.reader.is_committed_only = settings.share_isolation_level == "read_committed"
         if self.state.core is not None:
             self.state.core.configure(self.state.rules)
 
     def refresh(self) -> bool:
-        """Follows the leadership and the settings of the group and the topic. False if this has ended."""
+        """Follows the leadership, the ACLs and the settings of the group and the topic. False if this has ended."""
         leader = self.partition.leader
         if leader is not self._leader and not self.is_closed:
             if leader is not None and leader.leader_epoch == self._leader.leader_epoch + 1:
@@ -118,8 +118,9 @@ class LedPartition:
             else:
                 self.close()
         settings = self._context.settings(self.group_id)
-        configs = self._context.image().configs
-        if not self.is_closed and (settings is not self.settings or configs is not self._configs):
+        image = self._context.image()
+        has_new_rules = image.configs is not self._configs or image.access_rules is not self._access_rules
+        if not self.is_closed and (settings is not self.settings or has_new_rules):
             self._configure(settings)
             self._end_log_watch()
             self.changed()
@@ -250,7 +251,7 @@ class LedPartition:
                 settings=lambda: self.settings,
                 forwarder=self._context.forwarder,
                 submit=self._context.submit,
-                authorizer=self._context.authorizer,
+                authors=self._context.authors,
                 clock=self._context.clock,
                 on_change=self.changed,
                 on_problem=self._on_problem,

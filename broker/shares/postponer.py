@@ -22,6 +22,7 @@ from ..delays.retry_copy import BYTES_MAX, retry_body
 from .share_reader import read_copies
 
 if TYPE_CHECKING:
+    from ...cluster.image import TopicImage
     from ..replication.partition import Partition
     from .context import ShareContext
     from .leased_state import LeasedState
@@ -65,6 +66,17 @@ class Postponer:
         # The acknowledgements that wait for the next attempt, with the offsets for which they name a delay.
         self.waiting: list[tuple[asyncio.Future[ErrorCode], list[int]]] = []
         self.problem = ""
+
+    def ladder(self) -> TopicImage | None:
+        """Returns the topic's ladder, or None if it has none or this group may not use it."""
+        context = self._context
+        image = context.image()
+        topic = self._partition.topic
+        ladder = retry_ladder(image, topic)
+        settings = context.settings(self._group_id)
+        if ladder is None or not context.authors.may_retry(self._group_id, settings, topic, image.metadata_version):
+            return None
+        return ladder
 
     def start(self) -> None:
         core = self._state.core
@@ -116,7 +128,8 @@ class Postponer:
         context = self._context
         partition = self._partition
         image = context.image()
-        ladder = retry_ladder(image, partition.topic)
+        ladder = self.ladder()
+        author = context.settings(self._group_id).retry_author
         config = image.topic_config(partition.topic)
         bytes_max = min(config.batch_bytes_max, config.max_decompressed_message_bytes, BYTES_MAX)
         records: dict[int, Record | str] = {}
@@ -139,7 +152,8 @@ class Postponer:
                 if ladder is not None and bodies and (size_bytes >= STEP_BYTES or offset == last_offset):
                     target = TopicIdPartition(ladder.topic_id, min(level, len(ladder.partitions) - 1))
                     batch = batch_of(list(bodies.values()), context.clock.wall_ms(), RETRY_FLAG)
-                    await context.forwarder.append(target, batch, self._timeout_ms, flush=True)
+                    admitted = await context.authors.admit(author, batch, bytes_max)
+                    await context.forwarder.append(target, admitted, self._timeout_ms, flush=True)
                     for copied in bodies:
                         del errors[copied]
                         core.end_postponing(copied, copied, is_copied=True)

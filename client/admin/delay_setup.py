@@ -75,7 +75,7 @@ async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> Ne
     resource = ConfigResource(ConfigResourceType.TOPIC, target.name)
     is_ladder = name.endswith(LADDER_SUFFIX)
     entries = (await admin.describe_configs([resource]))[resource]
-    shared = ("min.insync.replicas", *SIZE_LIMITS)
+    shared = ("compression.type", "min.insync.replicas", *SIZE_LIMITS)
     settings = {
         entry.name: entry.value for entry in entries if entry.source == "TOPIC" and entry.name in shared and entry.value
     }

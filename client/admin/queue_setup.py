@@ -26,6 +26,7 @@ from ..queue_settings import (
     DEFAULTS,
     LOCK,
     TAKES_DEAD_LETTERS,
+    TOPICS,
     dead_letter_topic_of,
 )
 from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, NewTopic
@@ -140,6 +141,7 @@ async def _ensure(
         if given:
             logger.warning("queue_settings_not_checked queue=%r: the user may not see the group's settings", name)
         return
+    named_topics = topics
     topics = topics or sorted(begun) or [name]
     own = {entry.name: entry.value or "" for entry in entries if entry.source == "GROUP"}
     wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
@@ -169,6 +171,9 @@ async def _ensure(
         if is_new and DEAD_LETTER_TOPIC in given:  # the brokers have refused its name
             await admin.delete_topics([dead_letters])
         raise
+    # Any reader can add to `begun` by subscribing, so only the topics that the caller names are listed.
+    if TOPICS not in given:
+        await _list_topics(admin, name, own.get(TOPICS, ""), named_topics, begun)
     if new := [(topic, 0) for topic in topics if topic not in begun]:
         await admin._alter_share_offsets(name, dict.fromkeys(new))
     for topic in topics if delays else ():
@@ -176,6 +181,21 @@ async def _ensure(
             await admin.ensure_delays(topic)
         except TopicAuthorizationFailedError:  # the queue works without, and a send with a delay says what to do
             logger.warning("delays_not_set_up topic=%r: the user may not create its inbox and its ladder", topic)
+
+
+async def _list_topics(admin: AsyncQueueAdmin, name: str, listed: str, topics: list[str], begun: set[str]) -> None:
+    """Adds topics to those whose ladders the queue may use. Without a list, that is the topic with its own name."""
+    before = {topic.strip() for topic in listed.split(",")} if listed else {name}
+    if before.issuperset(topics):
+        return
+    kept = before if listed else before & begun
+    group = ConfigResource(ConfigResourceType.GROUP, name, {TOPICS: ",".join(sorted(kept.union(topics)))})
+    try:
+        await admin.alter_configs([group])
+    except InvalidConfigurationError as error:  # an older metadata.version, with which queues need no list
+        logger.info("queue_topics_not_listed queue=%r: %s", name, error)
+    except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:  # its jobs then pause in memory
+        logger.warning("queue_topics_not_listed queue=%r: %s", name, error)
 
 
 async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:

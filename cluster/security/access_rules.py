@@ -121,6 +121,16 @@ class AccessRules:
                 allowed = True
         return allowed if has_entries else without_entries
 
+    def denies(self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str) -> bool:
+        """Returns True if an entry forbids this, which is more than that none allows it."""
+        index = self._by_type.get(resource_type)
+        return index is not None and any(
+            entry.permission is Permission.DENY
+            and entry.operation in (operation, Operation.ALL)
+            and _is_for(entry, principal, host)
+            for entry in index.of(name)
+        )
+
     def allows_any(
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, *, without_entries: bool
     ) -> bool:

@@ -19,6 +19,7 @@ from ..topic_names import is_internal_topic
 from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization
+from .derived_topics import is_allowed
 from .settings_access import AUTHORIZATION_FAILED, further_rights, settings_resource
 
 _ON_CLUSTER: Final = {
@@ -61,10 +62,9 @@ def missing_right(command: Command, image: MetadataImage, authorization: Authori
     """Returns the first right that the command needs and its principal lacks; None if it may be carried out."""
     if not command.principal or not authorization.enabled:
         return None
-    rules = image.access_rules
 
     def allowed(right: _Right) -> bool:
-        return authorization.allows(rules, command.principal, command.client_host, *right)
+        return is_allowed(Question(command.principal, command.client_host, *right), image, authorization)
 
     kind = command.WhichOneof("command") or ""
     may_create_any = kind == "create_topics" and allowed(_Right(Operation.CREATE, ResourceType.CLUSTER, CLUSTER_NAME))

@@ -10,7 +10,7 @@ from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ..delay_topics import target_name
 from ..dynamic_keys import is_of_security
-from ..group_settings import DEAD_LETTER_TOPIC
+from ..group_settings import DEAD_LETTER_TOPIC, QUEUE_TOPICS, queue_topics
 from ..image import MetadataImage
 from ..records import (
     CONFIG_RESOURCE_BROKER,
@@ -74,6 +74,10 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
             if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
                 refusal = "To name a dead-letter topic, you need Write on it"
                 yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)
+            elif config.name == QUEUE_TOPICS and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
+                refusal = f"To list a topic in {QUEUE_TOPICS}, you need Write on it"
+                for topic in queue_topics(resource.resource_name, config.value):
+                    yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, topic, refusal)
 
 
 def name_replaced_settings(command: Command, image: MetadataImage) -> None:

@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from ...proto import dead_letter_headers
+from ...proto.delays import names_for_rules
 
 HIDDEN: Final = "***"
 ALL: Final = "*"
@@ -44,8 +45,8 @@ class TopicMask:
 
 
 def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
-    """Joins all rules for a topic."""
-    matching = [mask for mask in masks if fnmatchcase(topic, mask.topics)]
+    """Joins all rules for a topic. An inbox and a ladder also have those of their topic."""
+    matching = [mask for mask in masks if any(fnmatchcase(name, mask.topics) for name in names_for_rules(topic))]
     return TopicMask(
         frozenset().union(*(mask.value for mask in matching)),
         frozenset().union(*(mask.key for mask in matching)),
@@ -54,10 +55,10 @@ def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
 
 
 def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], masks: tuple[Mask, ...]) -> TopicMask:
-    """Returns the mask of a record. A dead letter is a copy, so the rules of its source topic also apply. They leave
-    its origin visible, but hide its reason, which may quote the record.
+    """Returns the mask of a record. A dead letter is a copy, so the rules of its source topics also apply. They
+    leave its origin visible, but hide its reason, which may quote the record.
     """
-    sources = [(text or b"").decode(errors="replace") for name, text in headers if name == dead_letter_headers.TOPIC]
+    sources = dead_letter_headers.source_topics(headers)
     own = mask_of(topic, masks)
     for source in (mask_of(source, masks) for source in sources):
         if source != TopicMask():

@@ -24,6 +24,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
 
+from ...proto.delays import names_for_rules
 from ...schemas.registry_client import RegistrySettings, parse_urls
 from .file_schemas import FileSchema, load_schema
 from .masks import ALL, Mask
@@ -53,8 +54,11 @@ class ConsoleSettings:
     masks: tuple[Mask, ...] = ()
 
     def schemas_of(self, topic: str) -> TopicSchemas:
-        """Returns the first entry that fits."""
-        return next((schemas for schemas in self.schemas if fnmatchcase(topic, schemas.topics)), TopicSchemas(topic))
+        """Returns the first entry that fits. An inbox and a ladder also have the entries of their topic."""
+        for schemas in self.schemas:
+            if any(fnmatchcase(name, schemas.topics) for name in names_for_rules(topic)):
+                return schemas
+        return TopicSchemas(topic)
 
     @classmethod
     def load(cls, path: Path) -> ConsoleSettings:

@@ -14,7 +14,8 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, Author
+from ...cluster.features import METADATA_VERSION, QUEUE_TOPICS_VERSION
+from ...cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, QUEUE_TOPICS, Author
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE
 from ...cluster.records import (
@@ -67,7 +68,7 @@ def decide_incremental_alter_configs(
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} resources in one request")
     records: list[MetadataRecord] = []
     outcomes = []
-    key_check = KeyCheck()
+    key_check = KeyCheck(image.metadata_version)
     counts = Counter(kind for kind, _ in image.configs)
     times_named = Counter((resource.resource_type, resource.resource_name) for resource in command.resources)
     for resource in command.resources:
@@ -106,15 +107,18 @@ def with_partition_records(image: MetadataImage, records: list[MetadataRecord]) 
 class KeyCheck:
     """Checks the keys and values of one command, and describes errors to the user."""
 
-    def __init__(self) -> None:
+    def __init__(self, metadata_version: int = METADATA_VERSION) -> None:
         self._unknown = 0
+        self._group_keys = dict(GROUP_CONFIG_KEYS)
+        if metadata_version < QUEUE_TOPICS_VERSION:
+            del self._group_keys[QUEUE_TOPICS]
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
         if resource_type == CONFIG_RESOURCE_TOPIC:
             return TOPIC_CONFIG_KEYS
         if resource_type == CONFIG_RESOURCE_GROUP:
-            return GROUP_CONFIG_KEYS
+            return self._group_keys
         return {key: dynamic_key(key)} if key not in CLUSTER_CONFIG_KEYS and is_dynamic(key) else CLUSTER_CONFIG_KEYS
 
     def problem(self, key: str, value: str, resource_type: int = CONFIG_RESOURCE_TOPIC) -> str | None:

@@ -29,6 +29,7 @@ TESTS = {
     "grpc_calls": ("broker/rpc/test_logins.py", "a_user_has_only_so_many_calls_at_a_time"),
     "grpc_connections": ("broker/rpc/test_connection_watch.py", "one_address_cannot_keep_all_connections"),
     "grpc_unprepared_batches": ("broker/rpc/test_produce_stream.py", "a_user_does_not_wait_behind_the_unprepared"),
+    "delayed_records": ("broker/delays/test_mover.py", "the_movers_of_one_topic_leave_memory_for_those_of_another"),
     "http_connections": (_HTTP, "silent_connections_cannot_keep_a_client_out"),
     "http_requests": (_HTTP, "unfinished_bodies_of_one_address_leave_room_for_another"),
     "http_responses": (_HTTP, "unread_responses_of_one_address_are_closed_and_another_is_served"),

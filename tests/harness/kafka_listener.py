@@ -29,6 +29,7 @@ from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManag
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
 from klamm.broker.security.authorizer import Authorizer
+from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -152,6 +153,7 @@ class OneBroker:
             forwarder=Forwarder(BrokerId(1), lambda: self._seen, forwarding, self.replica_manager, self.next_id),
             submit=lambda command, timeout_ms: self.context.admin.submit(command, timeout_ms),
             authorizer=Authorizer(settings.authorization, lambda: self._seen, clock),
+            quotas=ClientQuotas(lambda: self._seen, clock),
             settings=self.groups.settings.of,
             image=lambda: self._seen,
             clock=clock,

@@ -43,6 +43,10 @@ class Ladder:
     def arrived(self) -> list[bytes | None]:
         return [record.value for number in (0, 1) for record in self.records("t", number)]
 
+    def stored_bytes(self, topic: str) -> int:
+        partitions = self.replicas.partitions.by_name.values()
+        return sum(partition.log.size_bytes for partition in partitions if partition.topic == topic)
+
     def problems(self) -> str:
         return " ".join(each.message for each in self.replicas.partitions.problems.current())
 

@@ -16,12 +16,14 @@ from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
 from klamm.broker.security.authorizer import Authorizer
+from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
-from klamm.cluster.group_settings import GroupSettings
+from klamm.cluster.group_settings import Author, GroupSettings
+from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.command_rights import missing_right
 from klamm.proto.command_pb2 import Command, CommandResponse
@@ -29,6 +31,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerId, TopicIdPartition
 
 GROUP = "g"
+ADMIN = Author("User:admin", "10.0.0.9")
 
 
 class MemoryStore:
@@ -88,19 +91,23 @@ class ShareLeader:
     def __init__(self, broker: OneBroker, sessions_max: int) -> None:
         self.broker = broker
         self.store = MemoryStore()
-        self.settings = GroupSettings.resolve({}, {})
+        self.settings = replace(GroupSettings.resolve({}, {}), share_queue_topics="t", share_queue_topics_author=ADMIN)
         self.unseen_settings: dict[str, Any] = {}  # the controllers have them, and the broker lags
         self._skipped_ms = 0
         self._producer_ids = itertools.count(1)
         self.forwarder = Forwarder(
             BrokerId(1), lambda: broker.cluster.image, ForwardingService(), broker.replica_manager, self._producer_id
         )
+        self.quotas = ClientQuotas(lambda: broker.cluster.image, self)
         share_context = ShareContext(
             replicas=broker.replica_manager,
             store=self.store,
             forwarder=self.forwarder,
             submit=self._submit,
-            authorizer=Authorizer(Authorization(True), lambda: broker.cluster.image, self),
+            authorizer=Authorizer(
+                Authorization(True, frozenset({ADMIN.principal})), lambda: broker.cluster.image, self
+            ),
+            quotas=self.quotas,
             settings=lambda _: self.settings,
             image=lambda: broker.cluster.image,
             clock=self,
@@ -139,6 +146,13 @@ class ShareLeader:
     async def replay(self) -> None:
         await self.broker.replay()
         self.share_manager.metadata_applied(self.broker.cluster.image)
+
+    async def add_acl(
+        self, user: Author, operation: Operation, topic: str, permission: Permission = Permission.ALLOW
+    ) -> None:
+        entry = AccessControlEntry(ResourceType.TOPIC, PatternType.LITERAL, topic, *user, operation, permission)
+        self.broker.cluster.run(create_acls={"entries": [entry.to_message()]})
+        await self.replay()
 
     def partition(self, number: int = 0, topic: str = "t") -> TopicIdPartition:
         return TopicIdPartition(self.broker.cluster.image.topics[topic].topic_id, number)

@@ -21,7 +21,12 @@ from harness.waiting import wait_for
 from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto import records_pb2 as pb
-from klamm.proto.errors import InvalidRecordError, InvalidTopicError, TopicAuthorizationFailedError
+from klamm.proto.errors import (
+    InvalidRecordError,
+    InvalidTopicError,
+    PolicyViolationError,
+    TopicAuthorizationFailedError,
+)
 from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
@@ -177,3 +182,46 @@ def test_write_on_the_topic_covers_its_inbox_and_nothing_else_does(secure_cluste
         with pytest.raises(TopicAuthorizationFailedError, match="Write"):
             app.alter_configs([ConfigResource("topic", f"{other}.delayed", binding)])
         admin.delete_topics(name + suffix for name in (own, other) for suffix in (".delayed", ".ladder", ""))
+
+
+def test_a_reader_delays_jobs_only_in_the_topics_of_its_queue(secure_cluster: LocalCluster) -> None:
+    queue = f"delays-{uuid4().hex[:8]}"
+    own = f"{queue}-own"
+    other = f"{queue}-other"
+    secure_cluster.allow("app", "read", topic=f"{queue}*", group=queue)
+    settings = secure_cluster.client_settings("klamm", "admin")
+    with Admin(**settings) as admin, Producer(**settings) as producer:
+        admin.ensure_queue(queue, topics=[own])
+        admin.ensure_queue(other)
+        reader = secure_cluster.client_settings("klamm")
+        with ShareConsumer(own, other, group_id=queue, consumer_timeout_ms=30_000, **reader) as worker:
+            producer.send(own, b"").get()
+            next(worker).release(delay=3600).get()
+            producer.send(other, b"").get()
+            with pytest.raises(InvalidTopicError, match="Write"):
+                next(worker).release(delay=3600).get()
+            with pytest.raises(InvalidTopicError):
+                worker.flush()
+        assert (admin.count_scheduled([own]), admin.count_scheduled([other])) == (1, 0)
+        admin.delete_topics(name for name in admin.list_topics() if queue in name)
+
+
+@pytest.mark.klamm_allow_warnings("refused_records")
+def test_a_full_inbox_refuses_records_until_its_ladder_is_emptied(klamm: Kit, tmp_path: Path) -> None:
+    def is_taken(value: bytes) -> bool:
+        try:
+            producer.send("mails", value, delay=3600).get()
+        except PolicyViolationError:
+            return False
+        return True
+
+    with Admin() as admin, Producer() as producer:
+        admin.create_topics([NewTopic("mails", 1, topic_configs={"retention.bytes": "100000"})])
+        admin.ensure_delays("mails")
+        assert is_taken(bytes(200_000))
+        wait_for(lambda: not is_taken(b"refused"))
+        producer.send("mails", b"now").get()
+        run_shell(sample("delay-empty"), tmp_path)
+        wait_for(lambda: is_taken(b"later"))
+    klamm.time.advance(hours=2)
+    assert values(klamm) == {b"now", b"later"}

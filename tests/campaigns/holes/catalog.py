@@ -180,8 +180,8 @@ OF_KLAMM: Final = (
     Hole(
         "test_rule_29_a_fetch_session_asks_again_at_each_fetch",
         _PARTITIONS,
-        "rules is not self._rules",
-        "not self._rules",
+        "generation != self._generation",
+        "not self._generation",
     ),
     Hole(
         "test_files_and_folders_belong_to_the_user_of_the_node",
@@ -365,6 +365,24 @@ OF_KLAMM: Final = (
         _DEAD_LETTERS,
         "may_copy = all(",
         "may_copy = any(",
+    ),
+    Hole(
+        "test_a_group_uses_the_ladder_only_if_a_writer_of_the_topic_has_set_it_up",
+        "broker/shares/authors.py",
+        "self.may(author, Operation.WRITE, topic)",
+        "True",
+    ),
+    Hole(
+        "test_a_compressible_backlog_takes_at_most_twice_the_disk",
+        "broker/delays/mover.py",
+        "attributes & COMPRESSION_MASK",
+        "0",
+    ),
+    Hole(
+        "test_a_deny_on_a_topic_covers_its_inbox_and_ladder",
+        "cluster/security/derived_topics.py",
+        "_main_topic(image, question.name)",
+        "question.name",
     ),
     Hole(
         "test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged",

@@ -30,6 +30,7 @@ import confluent_kafka
 import psutil
 from campaigns.memory.attacks import (
     ATTACKS,
+    DELAYED_TOPICS,
     GROUP,
     LARGE_TOPIC,
     MIB,
@@ -145,6 +146,9 @@ def _prepare(cluster: LocalCluster) -> None:
         }
         not_copied = {"remote.log.copy.disable": "true"}  # uploads would add to the memory during every attack
         admin.create_topics([NewTopic(name, 2, 1, {}, config | not_copied) for name, config in configs.items()])
+        for topic in DELAYED_TOPICS:
+            admin.create_topics([NewTopic(topic, 1, 1, {}, not_copied)])
+            admin.ensure_delays(topic)
         tiered = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "10000000"}
         admin.create_topics([NewTopic(TIERED_TOPIC, 1, 1, {}, tiered)])
     with Producer(**settings, max_request_size=30_000_000) as producer:

@@ -29,9 +29,11 @@ from harness.kafka_client import part
 from harness.record_batches import record_batch
 from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
+from klamm.proto.records.codec import build_batch, new_builder
 
 MIB: Final = 1 << 20
 OWN_TOPIC, LARGE_TOPIC, TIERED_TOPIC, GROUP = "own", "own-large", "own-tiered", "own"
+DELAYED_TOPICS: Final = tuple(f"own-delays-{number}" for number in range(8))
 TIERED_RECORDS: Final = 300
 _PUBLISH, _STREAM, _FETCH = (
     "/klamm.records.v1.Records/Publish",
@@ -284,6 +286,21 @@ def slow_batches(count: int, size: int, compression: int, target: Target) -> Non
         assert not response.partitions[0].error_code, response
 
 
+def delayed_batches(target: Target) -> None:
+    """Sends small batches that expand to 60 MB, with records for every level of the ladders."""
+    builder = new_builder(64 * MIB)
+    now_ms = int(1000 * time.time())
+    for number in range(1_000):
+        due_ms = now_ms + 1_200 * 4 ** (number % 11)
+        builder.append(number, now_ms, None, bytes(60_000), [("deliverAfter", b"%d" % due_ms)])
+    batch = bytes(build_batch(builder, 4))
+    request = broker_pb2.ProduceRequest(acks=1, timeout_ms=60_000)
+    for topic in DELAYED_TOPICS:
+        request.partitions.add(topic=f"{topic}.delayed", current_leader_epoch=-1, records=batch)
+    for response in islice(_stream(target, iter(3 * [request])), 2):
+        assert not any(partition.error_code for partition in response.partitions), response
+
+
 def unfinished_batches(target: Target) -> None:
     """Returns when the broker has taken the pieces of two batches, which is the share of one user."""
     first, taken = _produce(LARGE_TOPIC, bytes(28 * MIB)), threading.Semaphore(0)
@@ -424,6 +441,8 @@ ATTACKS: Final = (
     Attack("http_requests", "600 unfinished logins", slow_logins_at_the_console, 256, "console"),
     Attack("console_readers", "40 unread exports", live_views, 1_536, "console"),
     Attack("console visits", "150 logins", partial(visits, 150), 256, "console"),  # last, because visits stay
+    # This is the broker's last, because the records keep moving. It fills the buffer for decompression too.
+    Attack("delayed_records", "24 delayed batches that expand to 60 MB", delayed_batches, 256 + 256),
 )
 
 

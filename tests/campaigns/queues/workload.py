@@ -29,6 +29,7 @@ DEAD_LETTERS: Final = "dlq.jobs"
 _PARTITIONS: Final = 3
 _GROUP_SETTINGS: Final = {
     "share.auto.offset.reset": "earliest",  # jobs are written before the first worker has started
+    "share.queue.topics": TOPIC,
     "share.record.lock.duration.ms": str(LOCK_MS),
     "share.retry.backoff.ms": "300",  # so the first pauses are in place, and the last ones in the ladder
     "share.retry.backoff.max.ms": "3000",

@@ -15,14 +15,14 @@ MUTANTS: Final = (
         "A broker remembers its decisions about clients when the ACLs change.",
         "Rule 29: a client that has lost a right goes on for ever.",
         (29,),
-        (rewrite(Authorizer, "_current_rules", ("rules is not self._rules", "self._rules is None")),),
+        (rewrite(Authorizer, "generation", ("self._forget()", "pass")),),
     ),
     Mutant(
         "allowed_topics_outlive_their_rules",
         "A connection remembers the topics that its client may use when the ACLs change.",
         "Rule 29: only a new connection goes by the new ACLs.",
         (29,),
-        (rewrite(ClientPartitions, "_are_checked", ("rules is not self._rules", "self._rules is None")),),
+        (rewrite(ClientPartitions, "_are_checked", ("generation != self._generation", "not self._generation")),),
     ),
     Mutant(
         "grpc_writes_not_checked",

@@ -122,7 +122,7 @@ MUTANTS: Final = (
         "A mover writes copies of jobs in batches without their flag.",
         "A failing job never runs out of attempts, and every group gets each retry.",
         "D5",
-        rewrite(Mover, "_move_batches", ("header.attributes & RETRY_FLAG", "0")),
+        rewrite(Mover, "_append", ("attributes & RETRY_FLAG", "0")),
     ),
     _mutant(
         "delay_costs_an_attempt",

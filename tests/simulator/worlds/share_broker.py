@@ -20,6 +20,7 @@ from klamm.broker.peers.links import Link
 from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.broker.security.authorizer import Authorizer
+from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -94,6 +95,7 @@ class ShareBroker(TransactionBroker):
             forwarder=self.forwarder,
             submit=self._command,
             authorizer=Authorizer(Authorization(), lambda: self.image, self.clock),
+            quotas=ClientQuotas(lambda: self.image, self.clock),
             settings=self._settings_of,
             image=lambda: self.image,
             clock=clock,

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+from random import Random
 from typing import Any
 
 import pytest
 from harness.ladder import ladder_of
+from harness.record_batches import record_batch
 from harness.share_leader import ShareLeader, with_share_leader
-from klamm.broker.delays import mover
+from klamm.broker.delays import backlog, mover
 from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
@@ -61,11 +63,11 @@ async def test_d4_waiting_records_block_no_due_one_and_keys_keep_their_partition
 @with_share_leader()
 async def test_a_batch_that_fitted_only_when_compressed_arrives_in_bounded_steps(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
-        values = [b"%d" % number * 50_000 for number in range(20)] + [bytes(3_000_000)]
+        values = [b"%d" % number * 50_000 for number in range(200)] + [bytes(3_000_000)]
         await ladder.send(*((b"a", value, 0) for value in values), compression=4)
         await ladder.until(lambda: not ladder.records("t.delayed", 0))
         assert ladder.arrived() == values
-        assert ladder.replicas.partitions.by_name["t", 0].traffic.produces >= 1_500_000 // mover.STEP_BYTES
+        assert ladder.replicas.partitions.by_name["t", 0].traffic.produces >= 6  # of about 4 MiB each
 
 
 @with_share_leader()
@@ -140,3 +142,57 @@ async def test_d2_no_setting_lets_retention_delete_a_waiting_record(leader: Shar
             assert ladder.cluster.configure("t.ladder", **change).error_code == ErrorCode.INVALID_CONFIG, change
         settings: dict[str, Any] = dict(ladder.cluster.image.topic_overrides("t.delayed"))
         assert ladder.cluster.create_topic("other", 1, 1, **settings).error_code == ErrorCode.INVALID_CONFIG
+
+
+@with_share_leader()
+async def test_a_compressible_backlog_takes_at_most_twice_the_disk(leader: ShareLeader) -> None:
+    random = Random(1)
+    repeated = [b"all work and no play " * 10_000] * 4
+    orders = [
+        b'{"id": %d, "state": "open", "note": "%s"}' % (random.getrandbits(40), b"soon " * 40) for _ in range(999)
+    ]
+    async with ladder_of(leader) as ladder:
+        for compression in (1, 2, 3, 4):
+            for values in (repeated, orders):
+                before = {name: ladder.stored_bytes(name) for name in ("t", "t.delayed", "t.ladder")}
+                for _ in range(3):
+                    await ladder.send(*((None, value, DAY_MS) for value in values), compression=compression)
+                await ladder.until(lambda: not ladder.records("t.delayed", 0))
+                ladder.skip(DAY_MS)
+                await ladder.until(lambda: not ladder.records("t.ladder", 8))
+                plain_bytes = 3 * len(record_batch(values, compression=compression))
+                ratios = {name: (ladder.stored_bytes(name) - size) / plain_bytes for name, size in before.items()}
+                print(f"codec {compression}, {len(values)} records in a batch: {ratios}")
+                assert 0 < ratios["t.ladder"] <= 2
+                assert ratios["t.ladder"] <= ratios["t.delayed"]  # which has the batches as they were sent
+                assert 0 < ratios["t"] <= 2
+
+
+@with_share_leader()
+async def test_an_inbox_refuses_records_while_too_many_bytes_wait(leader: ShareLeader) -> None:
+    leader.broker.cluster.configure("t", retention_bytes="10000")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(backlog, "MEASURE_SECONDS", 0.01)
+        async with ladder_of(leader) as ladder:
+            await ladder.send((None, bytes(15_000), DAY_MS), (None, bytes(15_000), 30 * DAY_MS))
+            await ladder.until(lambda: not ladder.records("t.delayed", 0))
+            await ladder.until(lambda: "retention.bytes" in ladder.replicas.inbox_refusal("t.delayed"))
+            ladder.skip(DAY_MS)
+            await ladder.until(lambda: not ladder.replicas.inbox_refusal("t.delayed"))
+            assert len(ladder.arrived()) == 1
+
+
+@with_share_leader()
+async def test_the_movers_of_one_topic_leave_memory_for_those_of_another(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        movers = ladder.movers
+        own = mover.Mover(movers, "t.ladder", leader.partition())
+        other = mover.Mover(movers, "other.delayed", leader.partition())
+        assert movers.reserve(own, mover.MEMORY_BYTES_MAX // 2)
+        await ladder.send((None, b"now", 0), compression=1)
+        await ladder.until(lambda: movers.memory.actions["paused"])
+        assert not ladder.arrived()
+        assert movers.reserve(other, mover.MEMORY_BYTES_MAX // 2)
+        movers.release(own)
+        await ladder.until(ladder.arrived)
+        assert not movers.memory.held_by("t")

@@ -6,9 +6,10 @@ import asyncio
 import os
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
-from harness.share_leader import GROUP, ShareLeader, with_share_leader
+from harness.share_leader import ADMIN, GROUP, ShareLeader, with_share_leader
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion
 from klamm.broker.shares import dead_letter_writer
@@ -17,7 +18,7 @@ from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.share_partition import EXHAUSTED, REJECTED
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.cluster.group_settings import Author
-from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from klamm.cluster.security.acls import Operation
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
@@ -95,6 +96,7 @@ async def test_s7_a_copy_has_the_record_with_its_own_headers_and_the_reason(lead
     assert [header.key for header in letter.headers].count("__dlq.errors.topic") == 1
     assert facts(letter) == {
         "trace": "17",
+        "earlier.topics": "forged",
         "empty": "",
         "topic": "t",
         "partition": "0",
@@ -190,18 +192,12 @@ async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(leader: Sha
     assert (await until(leader, lambda it: not it.lag, "dlq.t")).end_offset == 1
 
 
-async def allow(leader: ShareLeader, user: Author, operation: Operation, topic: str) -> None:
-    entry = AccessControlEntry(ResourceType.TOPIC, PatternType.LITERAL, topic, *user, operation, Permission.ALLOW)
-    leader.broker.cluster.run(create_acls={"entries": [entry.to_message()]})
-    await leader.replay()
-
-
 @with_share_leader()
 async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
-    await allow(leader, ANN, Operation.WRITE, "dlq.t")
-    await allow(leader, BOB, Operation.WRITE, "dlq.t")
-    await allow(leader, BOB, Operation.READ, "t")
+    await leader.add_acl(ANN, Operation.WRITE, "dlq.t")
+    await leader.add_acl(BOB, Operation.WRITE, "dlq.t")
+    await leader.add_acl(BOB, Operation.READ, "t")
     member = leader.member("a")
     for named, turned_on in ((ANN, ANN), (ANN, BOB), (BOB, ANN), (BOB, BOB)):
         leader.configure(
@@ -226,9 +222,24 @@ async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_o
     await leader.fill(1)
     await reject_all(leader)
     await until(leader, lambda it: "may not write" in it.problem)
-    await allow(leader, ANN, Operation.WRITE, "dlq.t")
+    await leader.add_acl(ANN, Operation.WRITE, "dlq.t")
     await until(leader, lambda it: "has failed" in it.problem)
     assert "dlq.t" not in leader.broker.cluster.image.topics
-    await allow(leader, ANN, Operation.CREATE, "dlq.t")
+    await leader.add_acl(ANN, Operation.CREATE, "dlq.t")
     await until(leader, lambda it: not it.lag)
     assert len(await letters(leader)) == 1
+
+
+@pytest.mark.slow
+@with_share_leader()
+async def test_letters_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    leader.configure(errors_deadletterqueue_topic_name_author=ADMIN)
+    await produce(leader, None, bytes(100_000))
+    with patch.object(leader.quotas, "admit_produce", wraps=leader.quotas.admit_produce) as admit:
+        await reject_all(leader)
+        await until(leader, lambda progress: not progress.lag)
+    user, _, _, charged_bytes = admit.call_args.args
+    assert user == "admin"
+    assert leader.broker.replica_manager.partitions.by_name["dlq.t", 0].log.size_bytes == charged_bytes < 1_000
+    assert [letter.value for letter in await letters(leader)] == [bytes(100_000)]

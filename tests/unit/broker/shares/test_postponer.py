@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from typing import Any
+from unittest import mock
 
 import pytest
 from harness.ladder import Ladder, ladder_of
-from harness.share_leader import GROUP, ShareLeader, with_share_leader
+from harness.share_leader import ADMIN, GROUP, ShareLeader, with_share_leader
 from klamm.broker.delays import retry_copy
 from klamm.broker.delays.ladder import RETRY_FLAG, batch_of, body_of
 from klamm.broker.replication.partition_request import PartitionProduce
@@ -15,6 +16,9 @@ from klamm.broker.shares import postponer, share_partition
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, FetchLimits, Progress
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import Snapshot
+from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
+from klamm.cluster.group_settings import Author
+from klamm.cluster.security.acls import Operation, Permission
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records_pb2 import Record
 
@@ -145,3 +149,54 @@ async def test_d5_jobs_stay_and_the_reason_is_shown_while_the_ladder_takes_none(
             await ladder.replay()
             await ladder.until(lambda: not progress(leader).lag and not ladder.problems())
         await come_back(ladder, 4)
+
+
+@with_share_leader()
+async def test_a_group_uses_the_ladder_only_if_a_writer_of_the_topic_has_set_it_up(leader: ShareLeader) -> None:
+    async def is_copied() -> bool:
+        await leader.fill(1)
+        offset = (await take(member))[-1][1]
+        before = ladder.stored_bytes("t.ladder")
+        error = await release(leader, member, offset, offset, HOUR_MS)
+        assert (ladder.stored_bytes("t.ladder") == before) == bool(error)
+        return not error
+
+    ann = Author("User:ann", "10.0.0.1")
+    async with ladder_of(leader) as ladder:
+        member = leader.member("a")
+        leader.configure(share_queue_topics="")
+        assert not await is_copied()
+        leader.configure(share_queue_topics="another")
+        assert not await is_copied()
+        leader.configure(share_queue_topics="another,t", share_queue_topics_author=ann)
+        await leader.add_acl(ann, Operation.READ, "t")
+        assert not await is_copied()
+        await leader.add_acl(ann, Operation.WRITE, "t")
+        assert await is_copied()
+        await leader.add_acl(ann, Operation.WRITE, "t", Permission.DENY)
+        assert not await is_copied()
+
+
+@with_share_leader()
+async def test_a_queue_without_a_list_of_topics_has_the_author_of_its_dead_letters(leader: ShareLeader) -> None:
+    may_retry = leader.share_manager.context.authors.may_retry
+    leader.configure(share_queue_topics="")
+    assert not may_retry("t", leader.settings, "t", METADATA_VERSION)
+    leader.configure(errors_deadletterqueue_copy_record_enable_author=ADMIN)
+    assert may_retry("t", leader.settings, "t", METADATA_VERSION)
+    assert not may_retry(GROUP, leader.settings, "t", METADATA_VERSION)
+    assert may_retry(GROUP, leader.settings, "t", FIRST_METADATA_VERSION)
+
+
+@with_share_leader()
+async def test_retries_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        await append(leader, body_of(0, b"a", bytes(100_000), []))
+        await take(member := leader.member("a"))
+        with mock.patch.object(leader.quotas, "admit_produce", wraps=leader.quotas.admit_produce) as admit:
+            assert not await release(leader, member, 0, 0, HOUR_MS)
+        user, _, _, charged_bytes = admit.call_args.args
+        assert user == "admin"
+        assert ladder.stored_bytes("t.ladder") == charged_bytes < 1_000
+        await come_back(ladder, 2)
+        assert await take(member) == [(1, 1, 1)]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of
+from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of, mask_of_record
+from klamm.proto.dead_letter_headers import letter_headers
 
 
 @pytest.mark.parametrize(
@@ -45,3 +46,13 @@ def test_all_masks_of_a_topic_count() -> None:
     assert mask == TopicMask(value=frozenset(["email"]), headers=frozenset(["token"]))
     assert (mask.header("Token", "x"), mask.header("by", "x")) == (HIDDEN, "x")
     assert mask_of("customers", ()) == TopicMask()
+
+
+def test_a_mask_covers_delayed_records_and_dead_letters_of_dead_letters() -> None:
+    masks = (Mask("pay", value=frozenset({"sum"})),)
+    assert mask_of("pay.delayed", masks).value == mask_of("pay.ladder", masks).value == {"sum"}
+    assert not mask_of("pay.other", masks).value
+    headers: list[tuple[str, bytes | None]] = []
+    for topic in ("pay.ladder", "dlq.first", "dlq.second"):
+        headers = letter_headers(headers, topic=topic, partition=0, offset=0, group_id="g", delivery_count=1, reason="")
+        assert mask_of_record("dlq.next", headers, masks).value == {"sum"}

@@ -1,0 +1,52 @@
+"""Applies a user's rights and quota to what the broker writes for a share group that this user has set up."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from ...cluster.features import QUEUE_TOPICS_VERSION
+from ...cluster.group_settings import queue_topics
+from ...cluster.security.acls import Operation, ResourceType
+from ...proto.records.batch import Buffer
+from ..peers.appends import compressed_to_fit
+from ..security.identity import ClientIdentity
+
+if TYPE_CHECKING:
+    from ...cluster.group_settings import Author, GroupSettings
+    from ..security.authorizer import Authorizer
+    from ..security.client_quotas import ClientQuotas
+
+_UNCOMPRESSED_BYTES_MAX: Final = 1_024
+
+
+class Authors:
+    """One per broker. An author without a principal is no client, and has no limits."""
+
+    def __init__(self, authorizer: Authorizer, quotas: ClientQuotas) -> None:
+        self._authorizer = authorizer
+        self._quotas = quotas
+
+    def may(self, author: Author, operation: Operation, topic: str) -> bool:
+        client = ClientIdentity(author.principal, author.host)
+        return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
+
+    def may_retry(self, group_id: str, settings: GroupSettings, topic: str, metadata_version: int) -> bool:
+        """Returns whether a group's released jobs may return to this topic as new records."""
+        if not self._authorizer.enabled:
+            return True
+        can_list_topics = metadata_version >= QUEUE_TOPICS_VERSION
+        if can_list_topics and topic not in queue_topics(group_id, settings.share_queue_topics):
+            return False
+        author = settings.retry_author
+        return bool(author.principal) and self.may(author, Operation.WRITE, topic)
+
+    async def admit(self, author: Author, batch: Buffer, bytes_max: int) -> Buffer:
+        """Compresses a batch of copies, and returns it when the author's quota allows to write it.
+
+        :param bytes_max: the largest batch that the destination takes
+        """
+        batch = await compressed_to_fit(batch, min(bytes_max, _UNCOMPRESSED_BYTES_MAX))
+        if author.principal:
+            user = ClientIdentity(author.principal).user
+            await self._quotas.admit_produce(user, "", self, len(batch))
+        return batch

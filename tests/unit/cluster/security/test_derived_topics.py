@@ -1,0 +1,89 @@
+"""The ACLs of a topic cover the topics with copies of its records."""
+
+from __future__ import annotations
+
+import pytest
+from harness.fake_clock import FakeClock
+from klamm.broker.security.authorizer import Authorizer
+from klamm.broker.security.identity import ClientIdentity
+from klamm.cluster.group_settings import DEAD_LETTER_TOPIC, QUEUE_TOPICS
+from klamm.cluster.image import MetadataImage
+from klamm.cluster.records import CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_TOPIC, access_control_record, config_record
+from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from klamm.cluster.security.authorization import Authorization
+from klamm.cluster.security.command_rights import missing_right
+from klamm.cluster.topic_config import DEAD_LETTER_ENABLE
+from klamm.proto.command_pb2 import Command
+from klamm.proto.copies import COPY_OF, FOR_DELAYS
+from klamm.proto.delays import BINDING
+from klamm.proto.identifiers import MetadataOffset
+from klamm.proto.metadata_pb2 import MetadataRecord
+
+ANN = ClientIdentity("User:ann", "10.0.0.1")
+ON_RECORDS = {Operation.READ, Operation.WRITE, Operation.DELETE}
+EVERYTHING = {*ON_RECORDS, Operation.DESCRIBE, Operation.ALTER, Operation.ALTER_CONFIGS}
+
+
+class Cluster:
+    def __init__(self, *, allowed: str = "", denied: str = "", is_open: bool = False) -> None:
+        self.image = MetadataImage.empty()
+        self.authorizer = Authorizer(
+            Authorization(True, allows_without_entries=is_open), lambda: self.image, FakeClock()
+        )
+        for topic, permission in ((allowed, Permission.ALLOW), (denied, Permission.DENY)):
+            if topic:
+                entry = AccessControlEntry(
+                    ResourceType.TOPIC, PatternType.LITERAL, topic, ANN.principal, "*", Operation.ALL, permission
+                )
+                self._apply(access_control_record(entry, removed=False))
+
+    def _apply(self, record: MetadataRecord) -> None:
+        self.image = self.image.replay([record], MetadataOffset(self.image.end_offset + 1))
+
+    def configure(self, name: str, key: str, value: str, kind: int = CONFIG_RESOURCE_TOPIC) -> None:
+        self._apply(config_record(kind, name, key, value))
+
+    def rights(self, topic: str, client: ClientIdentity = ANN) -> set[Operation]:
+        return {
+            operation
+            for operation in EVERYTHING
+            if self.authorizer.allows(client, operation, ResourceType.TOPIC, topic)
+        }
+
+
+@pytest.mark.parametrize("name", ["pay.delayed", "pay.ladder"])
+@pytest.mark.parametrize(("key", "value"), [(BINDING, "id"), (COPY_OF, "primary" + FOR_DELAYS)])
+def test_a_deny_on_a_topic_covers_its_inbox_and_ladder(name: str, key: str, value: str) -> None:
+    cluster = Cluster(allowed="*", denied="pay")
+    assert cluster.rights(name) == EVERYTHING  # it is still an ordinary topic
+    cluster.configure(name, key, value)
+    assert not cluster.rights(name)
+    assert not cluster.authorizer.would_allow(ANN, Operation.READ, ResourceType.TOPIC, name)
+    command = Command(principal=ANN.principal, delete_topics={"topics": [{"name": name}]})
+    assert missing_right(command, cluster.image, Authorization(True)) is not None
+
+
+@pytest.mark.parametrize(
+    ("allowed", "denied", "expected"),
+    [("pay", "", EVERYTHING), ("pay", "pay.delayed", set()), ("pay.delayed", "", EVERYTHING - ON_RECORDS)],
+)
+def test_only_the_topic_gives_access_to_delayed_records(allowed: str, denied: str, expected: set[Operation]) -> None:
+    cluster = Cluster(allowed=allowed, denied=denied)
+    cluster.configure("pay.delayed", BINDING, "id")
+    assert cluster.rights("pay.delayed") == expected
+
+
+def test_a_ladder_is_not_open_to_everyone_if_its_topic_has_acls() -> None:
+    cluster = Cluster(allowed="pay", is_open=True)
+    cluster.configure("pay.ladder", BINDING, "id")
+    assert not cluster.rights("pay.ladder", ClientIdentity("User:bob"))
+
+
+@pytest.mark.parametrize(("group", "topics"), [("pay", ""), ("clerks", "mail,pay")])
+def test_a_deny_of_read_on_a_topic_covers_its_dead_letters(group: str, topics: str) -> None:
+    cluster = Cluster(allowed="*", denied="pay")
+    cluster.configure("dlq.all", DEAD_LETTER_ENABLE, "true")
+    cluster.configure(group, QUEUE_TOPICS, topics, CONFIG_RESOURCE_GROUP)
+    assert cluster.rights("dlq.all") == EVERYTHING
+    cluster.configure(group, DEAD_LETTER_TOPIC, "dlq.all", CONFIG_RESOURCE_GROUP)
+    assert cluster.rights("dlq.all") == EVERYTHING - {Operation.READ}
