@@ -628,7 +628,7 @@ class PreferredLeaderNotAvailableError(RetriableError, code=ErrorCode.PREFERRED_
 
 
 class GroupMaxSizeReachedError(KafkaError, code=ErrorCode.GROUP_MAX_SIZE_REACHED, status="RESOURCE_EXHAUSTED"):
-    """The group has as many members as group.max.size allows."""
+    """The group has as many members as group.max.size allows, or the user's share of the coordinator is used up."""
 
 
 class FencedInstanceIdError(KafkaError, code=ErrorCode.FENCED_INSTANCE_ID):

@@ -155,11 +155,11 @@ class Budget(Generic[Holder]):
         self.release(holder)
         self._close(holder, f"{user} holds too much of {self.name}")
 
-    def report(self, action: Action, user: str) -> None:
-        """Counts and logs that the limit has acted on a user."""
+    def report(self, action: Action, user: str, *, shown_as: str = "") -> None:
+        """Counts and logs that the limit has acted on a user. `shown_as` replaces `user` in the log."""
         self.actions[action] += 1
         message = "client_limit_reached buffer=%s action=%s user=%r held=%d total=%d limit=%d"
-        logger.warning(message, self.name, action, user, self.held_by(user), self.total, self.limit)
+        logger.warning(message, self.name, action, shown_as or user, self.held_by(user), self.total, self.limit)
 
     def _largest_user(self) -> str:
         return max(self._held, key=self._held.__getitem__, default="")

@@ -64,6 +64,7 @@ class ClientGroups:
     # --- members ---------------------------------------------------------------------------------------------
 
     async def join(self, request: JoinRequest) -> JoinResult:
+        request = replace(request, user=self._client.identity.owner)
         client = self._client
         group_id = request.group_id
         if client.is_free:
@@ -75,6 +76,7 @@ class ClientGroups:
         return JoinResult(error, request.member_id) if error else result
 
     async def sync(self, request: SyncRequest) -> SyncResult:
+        request = replace(request, user=self._client.identity.owner)
         error = self._client.group_error(Operation.READ, request.group_id)
         if not error:
             result = await self._groups.sync(request)
@@ -97,6 +99,7 @@ class ClientGroups:
             return ConsumerGroupHeartbeatResult(error, error.message)
         if not self._client.is_free:
             request = replace(request, sees_topic=self._client.sees_topic)
+        request = replace(request, user=self._client.identity.owner)
         return await self._groups.consumer_group_heartbeat(request)
 
     async def share_heartbeat(self, request: ShareHeartbeatRequest) -> ShareHeartbeatResult:
@@ -106,6 +109,7 @@ class ClientGroups:
         """
         if error := self._subscriber_error(request.group_id, request.subscribed_topic_names):
             return ShareHeartbeatResult(error, error.message)
+        request = replace(request, user=self._client.identity.owner)
         return await self._groups.share_heartbeat(request)
 
     def _subscriber_error(self, group_id: str, names: Collection[str] | None) -> ErrorCode:
@@ -118,6 +122,7 @@ class ClientGroups:
     # --- offsets ---------------------------------------------------------------------------------------------
 
     async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
+        request = replace(request, user=self._client.identity.owner)
         error = self._client.group_error(Operation.READ, request.group_id)
         if error:
             return OffsetCommitResult((error,) * len(request.offsets))
@@ -131,7 +136,8 @@ class ClientGroups:
         return _with_refused(request, allowed, result)
 
     async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
-        offsets = request.offsets
+        offsets = replace(request.offsets, user=self._client.identity.owner)
+        request = replace(request, offsets=offsets)
         transactional_id = request.transaction.transactional_id
         error = self._client.transactional_id_error(Operation.WRITE, transactional_id)
         error = error or self._client.group_error(Operation.READ, offsets.group_id)

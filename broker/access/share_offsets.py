@@ -58,7 +58,9 @@ class ClientShareOffsets:
         if error := self._client.group_error(Operation.READ, group_id):
             return ChangedOffsets(error, error.message)
         allowed = self._client.topics(Operation.READ, (reset.topic for reset in resets))
-        result = await self._groups.share_offsets.alter(group_id, [reset for reset in resets if reset.topic in allowed])
+        result = await self._groups.share_offsets.alter(
+            group_id, [reset for reset in resets if reset.topic in allowed], self._client.identity.owner
+        )
         return _with_refused(result, [reset.topic in allowed for reset in resets])
 
     async def delete(self, group_id: str, topics: Sequence[str]) -> ChangedOffsets:

@@ -40,6 +40,7 @@ class ClientStreamsGroups:
             return StreamsHeartbeatResult(*refusal)
         if request.topology is not None and not self._sees_all(request.topology.topic_names):
             return StreamsHeartbeatResult(_TOPIC, _TOPIC.message)
+        request = replace(request, user=self._client.identity.owner)
         result = await self._view.broker.groups.streams_group_heartbeat(request)
         # Only a join names the topics, and any client with READ on the group can send the heartbeats of a member.
         if (result.statuses or result.endpoints) and not self._sees_all(result.topic_names):

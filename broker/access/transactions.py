@@ -59,6 +59,7 @@ class ClientTransactions:
         return ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
     async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
+        request = replace(request, user=self._client.identity.owner)
         error = self._error(Operation.WRITE, request.transactional_id)
         return ProducerResult(error) if error else await self._transactions.init_producer_id(request)
 

@@ -18,9 +18,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import Offset
+from ...proto.identifiers import Offset, ProducerId
 from .batches import Producer, batch_size_bytes
 from .effects import StateRecord
+from .ledger import Ledger
 from .state_log import StateLog
 
 _BATCH_BYTES: Final = 256 * 1024
@@ -35,14 +36,25 @@ class Write:
     appended: Callable[[Offset], None]
     done: Callable[[ErrorCode, bool], None]
     producer: Producer | None = None  # with a producer, the write is a batch of its own
+    account: str = ""  # the records count for this account
+    user: str = ""  # the account's user, for log lines
+    refusal: ErrorCode = ErrorCode.NONE  # the error if the account has no room; NONE: write them all the same
+
+
+def _transaction_of(write: Write) -> ProducerId | None:
+    producer = write.producer
+    return producer.producer_id if producer is not None and producer.is_transactional else None
 
 
 class AppendQueue:
     """Lives on one event loop."""
 
-    def __init__(self, log: StateLog, timeout_ms: int, guard: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(
+        self, log: StateLog, timeout_ms: int, guard: Callable[[Callable[[], None]], None], ledger: Ledger
+    ) -> None:
         """Creates an empty queue. `guard` runs the callbacks of the event loop, and must make a failure known."""
         self._log = log
+        self._ledger = ledger
         self._timeout_ms = timeout_ms
         self._guard = guard
         self._queue: deque[Write] = deque()
@@ -72,7 +84,8 @@ class AppendQueue:
         self._flushing = True
         try:
             while self._queue:
-                self._append(self._take())
+                if writes := [write for write in self._take() if self._admit(write)]:
+                    self._append(writes)
         finally:
             self._flushing = False
 
@@ -88,13 +101,25 @@ class AppendQueue:
             writes.append(queue.popleft())
         return writes
 
+    def _admit(self, write: Write) -> bool:
+        """Returns True if the write may be made. Otherwise, ends it with its refusal."""
+        if write.refusal is ErrorCode.NONE:
+            return True
+        if self._ledger.allows(write.records, _transaction_of(write), write.account, write.user):
+            return True
+        write.done(write.refusal, False)
+        return False
+
     def _append(self, writes: list[Write]) -> None:
-        records = [record for write in writes for record in write.records]
+        records = [self._ledger.with_account(record, write.account) for write in writes for record in write.records]
         result = self._log.append(records, self._timeout_ms, writes[0].producer)
         if isinstance(result, ErrorCode):
             for write in writes:
                 write.done(result, False)
             return
+        producer_id = _transaction_of(writes[0])
+        for record in records:
+            self._ledger.enter(record, result.end_offset, producer_id)
         for write in writes:
             write.appended(result.end_offset)
 

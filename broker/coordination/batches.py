@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import struct
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
@@ -25,7 +26,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _RECORD_OVERHEAD: Final = 32
-"""More than a record takes besides its key and value."""
+"""More than a record takes besides its key and value, including the header with its account."""
+_ACCOUNT_HEADER: Final = "u"
 _BATCH_OVERHEAD: Final = 61
 _RECORDS_AT_ONCE: Final = 100
 """Decoded between two looks at the clock. Replaying a record takes longer than decoding it."""
@@ -55,7 +57,9 @@ def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Produce
     codec = _codec()
     builder = codec.new_builder(batch_size_bytes(records))
     for index, record in enumerate(records):
-        builder.append(index, wall_ms, record.key, record.value, codec.NO_HEADERS)
+        has_account = record.account and record.value is not None
+        headers = [(_ACCOUNT_HEADER, bytes.fromhex(record.account))] if has_account else codec.NO_HEADERS
+        builder.append(index, wall_ms, record.key, record.value, headers)
     batch = codec.build_batch(builder, 0)
     if producer is not None:
         if producer.is_transactional:
@@ -101,6 +105,13 @@ def _codec() -> Any:
     return codec
 
 
+def _account_in(headers: Sequence[tuple[str, Any]]) -> str:
+    for name, value in headers:
+        if name == _ACCOUNT_HEADER and value:
+            return sys.intern(value.hex())
+    return ""
+
+
 def decode_batch(
     batch: bytes, header: RecordBatchHeader, from_offset: Offset
 ) -> Iterator[list[LogRecord] | TransactionMarker]:
@@ -127,7 +138,10 @@ def decode_batch(
             if record.offset < from_offset or record.key is None:
                 continue
             offset = Offset(record.offset)
-            records.append(make(offset, record.key, record.value, written_ms=record.timestamp, leader_epoch=epoch))
+            account = _account_in(record.headers)
+            records.append(
+                make(offset, record.key, record.value, written_ms=record.timestamp, leader_epoch=epoch, account=account)
+            )
             if len(records) == _RECORDS_AT_ONCE:
                 yield records
                 records = []

@@ -25,7 +25,7 @@ state machines. The next coordinator builds them from the records.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NewType, Protocol
 
 from ...proto.errors import ErrorCode
@@ -42,6 +42,7 @@ class StateRecord:
 
     key: bytes
     value: bytes | None
+    account: str = field(default="", compare=False)  # set when it is appended; see `ledger.py`
 
 
 @dataclass(frozen=True, slots=True)

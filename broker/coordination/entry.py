@@ -18,7 +18,7 @@ class _Shard(Protocol[M]):
 class Entry(Waiting, Generic[M]):
     """One key of a shard. In the timer it stands for the next deadline of its state machine."""
 
-    __slots__ = ("deadline_ms", "key", "last_end_offset", "machine", "shard")
+    __slots__ = ("account", "deadline_ms", "key", "last_end_offset", "machine", "shard", "user")
 
     def __init__(self, shard: _Shard[M], key: str, machine: M) -> None:
         super().__init__()
@@ -27,3 +27,5 @@ class Entry(Waiting, Generic[M]):
         self.machine = machine
         self.deadline_ms: int | None = None  # as the timer knows it
         self.last_end_offset = Offset(0)  # of the last batch that the state machine appended
+        self.account = ""  # what the state machine adds counts for this account (`ledger.py`)
+        self.user = ""  # the account's user; not known after a load

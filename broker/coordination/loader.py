@@ -15,7 +15,7 @@ from typing import Any, Final
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import Offset
 from ...proto.records.transaction_marker import TransactionMarker
-from .replay import Replay, TransactionalReplay
+from .replay import Replay, TransactionalRecord, TransactionalReplay
 from .shard import Shard
 from .state_log import NotCoordinatingError
 
@@ -44,6 +44,7 @@ async def load(shard: Shard[Any]) -> None:
 async def _load(shard: Shard[Any]) -> bool:
     began_ms = shard.clock.monotonic_ms()
     replay = shard.new_replay()
+    shard.ledger.close()  # an earlier attempt may have filled it
     async with shard.context.loading:
         record_count = await _read(shard, replay)
         end_offset = shard.log.log_end_offset()
@@ -55,6 +56,9 @@ async def _load(shard: Shard[Any]) -> bool:
     if error is not ErrorCode.NONE:
         _log_wait(shard, error)
         return False
+    await _in_slices(shard, shard.find_accounts())
+    if shard.closed:
+        return True
     await _in_slices(shard, shard.take_over(replay))
     if shard.closed:
         return True
@@ -78,12 +82,15 @@ async def _read(shard: Shard[Any], replay: Replay) -> int:
     async with aclosing(shard.log.read(shard.context.read_bytes)) as pieces:
         async for piece in pieces:
             if isinstance(piece, TransactionMarker):
+                shard.ledger.end_transaction(piece)
                 if isinstance(replay, TransactionalReplay):
                     replay.end_transaction(piece)
                 continue
             count += len(piece)
             for record in piece:
                 replay.replay(record)
+                producer_id = record.producer_id if isinstance(record, TransactionalRecord) else None
+                shard.ledger.enter(record, record.offset, producer_id)
     return count
 
 

@@ -19,6 +19,7 @@ class LogRecord:
     value: bytes | None
     written_ms: int = field(default=-1, kw_only=True)  # wall clock; -1: unknown
     leader_epoch: int = field(default=0, kw_only=True, compare=False)  # of the coordinator that wrote it
+    account: str = field(default="", kw_only=True, compare=False)  # see `ledger.py`
 
 
 @dataclass(frozen=True, slots=True)

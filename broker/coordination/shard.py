@@ -27,6 +27,7 @@ from ..replication.deadline_timer import DeadlineTimer
 from .append_queue import AppendQueue, Write
 from .effects import Append, Effects, Reply, StateMachine, Ticket
 from .entry import Entry
+from .ledger import PARSED_FACTOR, RECORD_BYTES, Ledger, StateBudget, account_of
 from .replay import Replay
 from .state_log import StateLog
 from .waiters import Waiters
@@ -55,11 +56,16 @@ class ShardContext:
     guard: Callable[[Callable[[], None]], None]  # runs what the event loop calls; a failure is fatal
     append_timeout_ms: int  # how long an append waits for the replicas in sync
     read_bytes: int  # about how much of a log is read at a time
+    ids: StateBudget  # counts the entries of all shards
+    memory: StateBudget  # counts the bytes that their records stand for
     loading: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_LOADED_AT_ONCE))
 
 
 class Shard(ABC, Generic[M]):
     """Keeps the state machines of one partition and carries out their effects. Lives on one event loop."""
+
+    refusal = ErrorCode.NONE
+    """The error for an append that exceeds its user's share. With NONE, the coordinator must check requests itself."""
 
     def __init__(self, log: StateLog, topic_id: TopicId, context: ShardContext) -> None:
         self.log = log
@@ -69,7 +75,9 @@ class Shard(ABC, Generic[M]):
         self.state = ShardState.LOADING
         self.entries: dict[str, Entry[M]] = {}
         self.waiters = Waiters()
-        self.queue = AppendQueue(log, context.append_timeout_ms, context.guard)
+        self.ledger = Ledger(context.memory, self.value_factor)
+        self.queue = AppendQueue(log, context.append_timeout_ms, context.guard, self.ledger)
+        self._loaded_accounts: dict[str, str] = {}  # by key, until the shard is active
 
     def __str__(self) -> str:
         return str(self.log)
@@ -84,6 +92,11 @@ class Shard(ABC, Generic[M]):
     def take_over(self, replay: Any) -> Iterable[object]:
         """Fills the shard with what a replay of `new_replay` has found, in steps: every replica in sync has it now."""
 
+    @staticmethod
+    def value_factor(key: bytes) -> int:
+        """Returns the memory that each byte takes in the value of a record with this key."""
+        return PARSED_FACTOR
+
     def activated(self) -> None:
         """Runs when the shard has just become ACTIVE."""
 
@@ -95,8 +108,19 @@ class Shard(ABC, Generic[M]):
 
     # --- life ---
 
+    def find_accounts(self) -> Iterable[None]:
+        """Finds out, in steps, for whom each loaded key counts: the user who wrote its last record."""
+        for key, account in self.ledger.accounts():
+            self._loaded_accounts[key] = account
+            yield None
+
     def activate(self) -> None:
         """Begins to serve, once the log is loaded and the shard is filled."""
+        self._loaded_accounts.clear()
+        self.ledger.open()
+        if self.entries:
+            self.context.ids.restore_reserve()
+            self.context.memory.restore_reserve()
         self.state = ShardState.ACTIVE
         self.activated()
         for entry in tuple(self.entries.values()):
@@ -110,6 +134,7 @@ class Shard(ABC, Generic[M]):
         self.waiters.refuse_all(ErrorCode.NOT_COORDINATOR)
         for entry in tuple(self.entries.values()):
             self.remove(entry)
+        self.ledger.close()
 
     @property
     def closed(self) -> bool:
@@ -125,9 +150,26 @@ class Shard(ABC, Generic[M]):
 
     # --- entries ---
 
-    def add(self, key: str, machine: M) -> Entry[M]:
-        """Enters a key that is not there yet."""
+    def has_room_for(self, key: str, user: str) -> bool:
+        """Returns True if the user's share allows a new key. A refusal is reported."""
+        account = account_of(user)
+        context = self.context
+        return context.ids.allows(account, 1, user) and context.memory.allows(
+            account, RECORD_BYTES + 2 * len(key), user
+        )
+
+    def act_for(self, entry: Entry[M], user: str) -> None:
+        """Charges what the entry adds from now on to this user, including what timers and other brokers cause."""
+        if user:
+            entry.user = user
+            entry.account = account_of(user)
+
+    def add(self, key: str, machine: M, user: str = "") -> Entry[M]:
+        """Enters a key that is not there yet, whether or not the user has room for it."""
         entry = self.entries[key] = Entry(self, key, machine)
+        entry.account = self._loaded_accounts.get(key, "")
+        self.act_for(entry, user)
+        self.context.ids.charge(entry, entry.account, 1)
         return entry
 
     def holds(self, entry: Entry[M]) -> bool:
@@ -138,6 +180,7 @@ class Shard(ABC, Generic[M]):
         """Removes an entry, because its key is gone from the log too or the shard is closed."""
         if self.holds(entry):
             del self.entries[entry.key]
+            self.context.ids.release(entry)
             self.context.timer.discard(entry)
 
     # --- requests and effects ---
@@ -194,7 +237,7 @@ class Shard(ABC, Generic[M]):
                 effects = machine.failed(effect.token, failure, now_ms)
             self.carry_out(entry, machine, effects)
 
-        self.queue.now(Write(effect.records, appended, done))
+        self.queue.now(Write(effect.records, appended, done, None, entry.account, entry.user, self.refusal))
 
     async def committed_through(self, end_offset: int) -> ErrorCode:
         """Returns NONE once every replica in sync has the log before `end_offset`. This is the read barrier."""

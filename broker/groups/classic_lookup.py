@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from ...proto.errors import ErrorCode
-from .classic.members import size_of
+from ..coordination.ledger import account_of
+from .classic.members import size_of, size_without_protocols
 from .group import ClassicProtocolGroup, RemovesMembers, Replacement
 from .group_request import UNKNOWN_MEMBER_ID, JoinRequest
 from .shard import GroupEntry, GroupShard
@@ -44,18 +45,21 @@ def group_to_join(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
     if entry_and_group is None:
         return _new_group(shard, request)
     entry, group = entry_and_group
+    shard.act_for(entry, request.user)
     replacement = group.replacement_for(request, shard.log.max_batch_bytes, shard.clock.monotonic_ms())
     return entry_and_group if replacement is None else _replace(shard, entry, replacement)
 
 
 def _has_room_for(shard: GroupShard, request: JoinRequest, group: ClassicProtocolGroup | None) -> bool:
-    """Returns True if there is room for the member's metadata.
+    """Returns True if the user has room for the member's metadata.
 
     A member may always join again if its metadata are no larger than before.
     """
     before = 0 if group is None else group.metadata_bytes_of(request.member_id, request.group_instance_id)
     more = size_of(request.protocols) - before
-    return more <= 0 or shard.context.metadata_bytes + more <= shard.context.config.member_metadata_bytes_max
+    if not before:
+        more += size_without_protocols(request)
+    return shard.context.members.allows(account_of(request.user), more, request.user)
 
 
 def _new_group(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
@@ -66,8 +70,9 @@ def _new_group(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
         return ErrorCode.UNKNOWN_MEMBER_ID
     group = shard.context.factory.classic(request.group_id)
     if entry is not None:
+        shard.act_for(entry, request.user)
         return _replace(shard, entry, Replacement(group, [*entry.machine.tombstones(), group.record()]))
-    entry = shard.add_if_room(group)
+    entry = shard.add_if_room(group, request.user)
     return ErrorCode.GROUP_MAX_SIZE_REACHED if entry is None else (entry, group)
 
 

@@ -5,7 +5,7 @@ waiting, because no failover can lose them. `latest` also has those that are in 
 replicas: the next decisions build on them. A change enters with the end offset of its batch, and is committed when the
 high watermark reaches that offset.
 
-Offsets that were committed in a transaction wait for its end (`waiting_commits.py`). The marker that commits it makes
+Offsets that were committed in a transaction wait for its end (`WaitingCommits`). The marker that commits it makes
 them changes like all others, at the place of the marker.
 
 Expiry follows KIP-211. The offsets of a group expire together, one retention time after the group became empty. In a
@@ -26,8 +26,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ...proto.identifiers import Offset, ProducerId, TopicId, TopicPartition
+from ..coordination.waiting_commits import WaitingCommits
 from .records import OffsetKey, OffsetValue
-from .waiting_commits import WaitingCommits
 
 Change = tuple[OffsetKey, OffsetValue | None]
 """A commit of an offset, or with None its deletion."""

@@ -14,7 +14,7 @@ from .consumer.heartbeat_check import check_request
 from .consumer.upgrade import NotUpgradableError, upgrade
 from .group_request import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResult
 from .modern.membership import JOIN_EPOCH
-from .shard import GroupEntry, GroupShard
+from .shard import NO_ROOM, GroupEntry, GroupShard
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ def group_for_heartbeat(
         return _not_found(why_no_consumer_group(shard, group_id))
     if classic is not None and not classic[1].is_replaceable:
         return _upgrade(shard, *classic)
-    return _new_group(shard, group_id)
+    return _new_group(shard, group_id, request.user)
 
 
 def why_no_consumer_group(shard: GroupShard, group_id: str) -> str:
@@ -52,13 +52,13 @@ def why_no_consumer_group(shard: GroupShard, group_id: str) -> str:
     return f"Group {group_id} {'is not a consumer group' if group_id in shard.entries else 'not found'}."
 
 
-def _new_group(shard: GroupShard, group_id: str) -> Found | ConsumerGroupHeartbeatResult:
+def _new_group(shard: GroupShard, group_id: str, user: str) -> Found | ConsumerGroupHeartbeatResult:
     group = shard.context.factory.consumer(group_id)
-    claimed = shard.claim(group)
+    claimed = shard.claim(group, user)
     if claimed is ErrorCode.GROUP_ID_NOT_FOUND:
         return _not_found(why_no_consumer_group(shard, group_id))
     if isinstance(claimed, ErrorCode):
-        return ConsumerGroupHeartbeatResult(claimed, "This broker coordinates no more groups.")
+        return ConsumerGroupHeartbeatResult(claimed, NO_ROOM)
     entry, tombstones = claimed
     return entry, group, tombstones
 

@@ -24,6 +24,7 @@ from ...proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
+from ..coordination.ledger import StateBudget
 from ..coordination.metadata_refresh import MetadataRefresh
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import Submit
@@ -125,7 +126,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             loaders=loaders,
             follow_topics=follow_topics,
             expiry_due=self._expiry_due,
+            ids=StateBudget("groups", config.max_groups),
+            memory=StateBudget("group_state", config.max_bytes),
+            members=StateBudget("group_members", config.member_metadata_bytes_max),
         )
+        self.budgets: Final = (self._context.ids, self._context.memory, self._context.members)
 
     async def start(self) -> None:
         """Begins to look for expired offsets."""
@@ -198,6 +203,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if entry_and_group is None:
             return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
         entry, group = entry_and_group
+        shard.act_for(entry, request.user)
         return await shard.ask_committed(
             entry, group, lambda ticket, now_ms: group.sync(request, ticket, now_ms), SyncResult
         )
@@ -240,6 +246,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if isinstance(lookup, ConsumerGroupHeartbeatResult):
             return lookup
         entry, group, before = lookup
+        shard.act_for(entry, request.user)
         return await shard.ask_committed(
             entry,
             group,

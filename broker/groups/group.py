@@ -44,7 +44,7 @@ class Group(StateMachine, Protocol):
 
     @property
     def metadata_bytes(self) -> int:
-        """The approximate memory of the opaque metadata that members have sent. Only classic members send any."""
+        """The approximate memory of what members have sent and the group's records may lack."""
 
     @property
     def mirrors_log(self) -> bool:
@@ -146,7 +146,7 @@ class ClassicProtocolGroup(Rebalances, Protocol):
     """
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
-        """Returns one member's part of `metadata_bytes`, by its id or its instance id; 0 if there is no such member."""
+        """Returns the size of one member's protocols, by its id or its instance id; 0 if there is no such member."""
 
     def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> Replacement | None:
         """Returns the group that the member must join instead of this one, or None."""

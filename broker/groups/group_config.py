@@ -9,7 +9,7 @@ Five defaults differ from Kafka's:
 * `offsets.topic.segment.bytes` is smaller, because a new coordinator reads the whole active segment, which is not
   compacted yet.
 
-`group.coordinator.max.groups` is not a Kafka setting. It limits the memory that clients can make a broker use.
+The keys `group.coordinator.max.*` are not Kafka settings. They limit the memory that clients can make a broker use.
 """
 
 from __future__ import annotations
@@ -196,9 +196,16 @@ class GroupConfig:
         "group.coordinator.max.groups",
         100_000,
         parse_int(minimum=1, maximum=_INT_MAX),
-        "The largest number of groups that one broker coordinates. Further groups are refused.",
+        "The largest number of groups that one broker coordinates. One user may have nine tenths of them.",
     )
-    member_metadata_bytes_max: int = 256 * 1024 * 1024  # no key: of all classic members of a broker
+    max_bytes: int = setting(
+        "group.coordinator.max.bytes",
+        1024 * 1024 * 1024,
+        parse_int(minimum=1),
+        "The estimated memory that stored groups, committed offsets and share partitions may take in one broker. One "
+        "user may have nine tenths of it.",
+    )
+    member_metadata_bytes_max: int = 256 * 1024 * 1024  # no key: the sum of `Group.metadata_bytes` in a broker
     consumer: ConsumerGroupConfig = section(ConsumerGroupConfig)
     share: ShareGroupConfig = section(ShareGroupConfig)
     streams: StreamsGroupConfig = section(StreamsGroupConfig)

@@ -20,6 +20,7 @@ from dataclasses import replace
 from ...proto.kafka_types import WireError
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
+from ..coordination.waiting_commits import WaitingCommits
 from .committed_offsets import CommittedOffsets
 from .group import Group
 from .group_factory import GroupFactory
@@ -33,7 +34,6 @@ from .records import (
     parse_offset_key,
     parse_offset_value,
 )
-from .waiting_commits import WaitingCommits
 
 logger = logging.getLogger(__name__)
 

@@ -66,6 +66,7 @@ class JoinRequest:
     supports_skipping_assignment: bool  # KIP-814 (JoinGroup version 9 and up)
     reason: str | None = None
     sees_topic: SeesTopic | None = field(default=None, repr=False)
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +97,7 @@ class SyncRequest:
     protocol_type: str | None  # None: not in the request (before version 5)
     protocol_name: str | None
     assignments: Mapping[str, bytes]  # by member id; only those of the leader count
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +161,7 @@ class OffsetCommitRequest:
     offsets: tuple[OffsetToCommit, ...]
     understands_member_epochs: bool = False  # knows the errors of KIP-848 (OffsetCommit 9, TxnOffsetCommit 6)
     is_transactional: bool = False  # part of a `TransactionOffsetCommitRequest`
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
     @property
     def is_anonymous(self) -> bool:
@@ -289,6 +292,7 @@ class ConsumerGroupHeartbeatRequest:
     connection_id: int = 0
     sees_topic: SeesTopic | None = field(default=None, repr=False)
     may_follow_a_loss: bool = False  # this client leaves fields out even if it has missed the last response
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
 
 @dataclass(frozen=True, slots=True)

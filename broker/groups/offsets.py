@@ -20,6 +20,7 @@ from ..coordination.append_errors import error_of_append
 from ..coordination.append_queue import Write
 from ..coordination.batches import Producer
 from ..coordination.effects import StateRecord
+from ..coordination.ledger import account_of
 from .committed_offsets import Change, TopicIdOf, is_outdated
 from .group_request import (
     CommittedOffset,
@@ -62,7 +63,7 @@ class ShardOffsets:
 
         def appended(end_offset: Offset) -> None:
             shard.offsets.appended(end_offset, changes, None if producer is None else producer.producer_id)
-            shard.keep(request.group_id)
+            shard.keep(request.group_id, request.user)
 
         def done(error: ErrorCode, in_log: bool) -> None:
             if shard.closed:
@@ -80,7 +81,9 @@ class ShardOffsets:
             if not in_log:
                 shard.maybe_forget(entry)
 
-        shard.queue.soon(Write(records, appended, done, producer))
+        shard.queue.soon(
+            Write(records, appended, done, producer, account_of(request.user), request.user, shard.refusal)
+        )
         try:
             result: OffsetCommitResult = await future
         finally:
@@ -95,7 +98,7 @@ class ShardOffsets:
             if request.generation_or_member_epoch >= 0:
                 known = request.understands_member_epochs
                 return None, ErrorCode.GROUP_ID_NOT_FOUND if known else ErrorCode.ILLEGAL_GENERATION
-            entry = shard.add_if_room(shard.context.factory.classic(request.group_id))
+            entry = shard.add_if_room(shard.context.factory.classic(request.group_id), request.user)
             if entry is None:
                 return None, ErrorCode.GROUP_MAX_SIZE_REACHED
         error = entry.machine.check_offset_commit(request, self._clock.monotonic_ms())

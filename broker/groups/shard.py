@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
@@ -19,6 +19,7 @@ from ..coordination.append_errors import error_of_append
 from ..coordination.append_queue import Write
 from ..coordination.effects import Effects, StateRecord, Ticket
 from ..coordination.entry import Entry
+from ..coordination.ledger import PARSED_FACTOR, StateBudget
 from ..coordination.shard import Shard, ShardContext, ShardState
 from ..coordination.state_log import StateLog
 from .committed_offsets import CommittedOffsets
@@ -28,12 +29,21 @@ from .group_factory import GroupFactory
 from .group_loaders import NewGroupLoader
 from .group_replay import GroupReplay
 from .late_commits import LateCommits
+from .records import GROUP_METADATA_KEY_VERSION, OFFSET_KEY_VERSIONS
+from .share.stored_records import KEY_PREFIX
 
 logger = logging.getLogger(__name__)
 
 A = TypeVar("A")
 G = TypeVar("G", bound=Group)
 GroupEntry = Entry[Group]
+
+NO_ROOM: Final = "This user has used up its share of the group coordinator. Delete groups that are no longer needed."
+_OPAQUE_KINDS: Final = (
+    *(version.to_bytes(2) for version in (*OFFSET_KEY_VERSIONS, GROUP_METADATA_KEY_VERSION)),
+    KEY_PREFIX,
+)
+"""The keys of offsets, classic groups and share partitions begin like this. Most of their values stay bytes or text."""
 
 
 class _HasError(Protocol):
@@ -52,20 +62,21 @@ class GroupContext(ShardContext):
     factory: GroupFactory
     loaders: Sequence[NewGroupLoader]  # one for each kind of group
     follow_topics: Callable[[GroupShard], None]  # for what groups store beside their own records
-    group_count: int = 0  # in all shards
-    metadata_bytes: int = 0  # of all members of classic groups, in all shards
+    members: StateBudget  # counts `Group.metadata_bytes`
     expiry_due: asyncio.Event = field(default_factory=asyncio.Event)  # set: look for expired offsets now
 
 
 class GroupShard(Shard[Group]):
     """The groups and committed offsets of one partition of __consumer_offsets."""
 
+    refusal = ErrorCode.GROUP_MAX_SIZE_REACHED
+
     def __init__(self, log: StateLog, topic_id: TopicId, context: GroupContext) -> None:
         super().__init__(log, topic_id, context)
         self.context: GroupContext = context
         self.offsets = CommittedOffsets()
         self.late_commits = LateCommits(self.clock.monotonic_ms())
-        self._metadata_bytes: dict[str, int] = {}  # by group id; their sum is part of the context's
+        self._metadata_bytes: dict[str, dict[str, int]] = {}  # by group id and account
 
     # --- loading, metadata ---
 
@@ -86,6 +97,8 @@ class GroupShard(Shard[Group]):
         this broker's metadata are at least as new as those that gave it the leadership, and no earlier coordinator took
         a commit under later ones.
         """
+        if self._metadata_bytes:
+            self.context.members.restore_reserve()
         self.topics_changed()
         deleted = self.offsets.outdated_topics(self.topic_id_of)
         if deleted:
@@ -118,15 +131,18 @@ class GroupShard(Shard[Group]):
 
     # --- how many groups there are, and how large ---
 
-    def add(self, key: str, machine: Group) -> GroupEntry:
-        entry = super().add(key, machine)
-        self.context.group_count += 1
+    @staticmethod
+    def value_factor(key: bytes) -> int:
+        return 1 if key.startswith(_OPAQUE_KINDS) else PARSED_FACTOR
+
+    def add(self, key: str, machine: Group, user: str = "") -> GroupEntry:
+        entry = super().add(key, machine, user)
         self.decided(entry)
         return entry
 
-    def add_if_room(self, group: Group) -> GroupEntry | None:
-        """Adds a group, or returns None if this broker already holds as many groups as it may."""
-        return self.add(group.group_id, group) if self.context.group_count < self.context.config.max_groups else None
+    def add_if_room(self, group: Group, user: str) -> GroupEntry | None:
+        """Adds a group, or returns None if the user's share of this broker is used up."""
+        return self.add(group.group_id, group, user) if self.has_room_for(group.group_id, user) else None
 
     def find(self, group_id: str, kind: type[G]) -> tuple[GroupEntry, G] | None:
         """Returns the group with this id, for a request that only one kind serves.
@@ -136,15 +152,15 @@ class GroupShard(Shard[Group]):
         entry = self.entries.get(group_id)
         return (entry, entry.machine) if entry is not None and isinstance(entry.machine, kind) else None
 
-    def claim(self, group: Group) -> tuple[GroupEntry, tuple[StateRecord, ...]] | ErrorCode:
+    def claim(self, group: Group, user: str) -> tuple[GroupEntry, tuple[StateRecord, ...]] | ErrorCode:
         """Returns the entry for a new group, and the tombstones that its first append must begin with.
 
         That append makes it the group of the entry. Returns GROUP_ID_NOT_FOUND if the id belongs to a group that is not
-        replaceable, and GROUP_MAX_SIZE_REACHED if this broker holds as many groups as it may.
+        replaceable, and GROUP_MAX_SIZE_REACHED if the user's share of this broker is used up.
         """
         entry = self.entries.get(group.group_id)
         if entry is None:
-            entry = self.add_if_room(group)
+            entry = self.add_if_room(group, user)
             return ErrorCode.GROUP_MAX_SIZE_REACHED if entry is None else (entry, ())
         if not entry.machine.is_replaceable:
             return ErrorCode.GROUP_ID_NOT_FOUND
@@ -163,23 +179,34 @@ class GroupShard(Shard[Group]):
             nonlocal outcome
             outcome = ErrorCode.NONE if in_log else error
 
-        self.queue.now(Write(replacement.records, appended, done))
+        self.queue.now(Write(replacement.records, appended, done, None, entry.account, entry.user, self.refusal))
         return error_of_append(outcome)
 
     def remove(self, entry: GroupEntry) -> None:
         if self.holds(entry):
-            self.context.group_count -= 1
-            self.context.metadata_bytes -= self._metadata_bytes.pop(entry.key, 0)
+            self._count_metadata(entry, 0)
         super().remove(entry)
 
     def decided(self, entry: GroupEntry) -> None:
-        """Updates the count of the memory that the metadata of members take."""
-        group = entry.machine
         if self.holds(entry):
-            size = group.metadata_bytes
-            self.context.metadata_bytes += size - self._metadata_bytes.pop(entry.key, 0)
-            if size:
-                self._metadata_bytes[entry.key] = size
+            self._count_metadata(entry, entry.machine.metadata_bytes)
+
+    def _count_metadata(self, entry: GroupEntry, size: int) -> None:
+        """Charges a change of `Group.metadata_bytes` to the user who has last acted in the group.
+
+        If more is freed than that user holds there, the rest goes back to the group's other users.
+        """
+        held = self._metadata_bytes.pop(entry.key, {})
+        left = size - sum(held.values())
+        for account in (entry.account, *held) if left else ():
+            before = held.pop(account, 0)
+            change = max(left, -before)
+            left -= change
+            self.context.members.charge((entry, account), account, change)
+            if before + change:
+                held[account] = before + change
+        if held:
+            self._metadata_bytes[entry.key] = held
 
     def replaced(self, entry: GroupEntry, before: Group) -> None:
         """Ends the earlier form of a group that has changed its type.
@@ -189,13 +216,13 @@ class GroupShard(Shard[Group]):
         logger.info("group_type_changed group=%s to=%s", entry.key, entry.machine.type.value)
         self.carry_out(entry, before, before.die())
 
-    def keep(self, group_id: str) -> None:
+    def keep(self, group_id: str, user: str) -> None:
         """Makes sure that a group exists, because one of its offsets is in the log.
 
         The group may have been forgotten while the commit was queued.
         """
         if group_id not in self.entries and not self.closed:
-            self.add(group_id, self.context.factory.classic(group_id))
+            self.add(group_id, self.context.factory.classic(group_id), user)
 
     def maybe_forget(self, entry: GroupEntry) -> None:
         """Removes a group if nothing is left of it, and nothing in the log but what a later record undoes."""

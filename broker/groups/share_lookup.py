@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from .modern.membership import JOIN_EPOCH, LEAVE_EPOCH, Refused
-from .shard import GroupEntry, GroupShard
+from .shard import NO_ROOM, GroupEntry, GroupShard
 from .share.group import ShareGroup
 from .share.heartbeat_check import check_request
 from .share.state_keeper import StateKeeper
@@ -13,7 +13,9 @@ from .share.stored_partitions import NO_STARTS
 from .share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHeartbeatResult
 
 
-def find_share_group(shard: GroupShard, group_id: str, *, create: bool) -> tuple[GroupEntry, ShareGroup] | Refused:
+def find_share_group(
+    shard: GroupShard, group_id: str, *, create: bool, user: str = ""
+) -> tuple[GroupEntry, ShareGroup] | Refused:
     """Finds or creates a share group.
 
     As in Kafka, a share group takes the id of no other group, even an empty one: its offsets would be lost.
@@ -21,14 +23,15 @@ def find_share_group(shard: GroupShard, group_id: str, *, create: bool) -> tuple
     A new group is forgotten again by `shard.maybe_forget`, unless it has a record by then.
     """
     if (entry_and_group := shard.find(group_id, ShareGroup)) is not None:
+        shard.act_for(entry_and_group[0], user)
         return entry_and_group
     if group_id in shard.entries:
         return Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a share group.")
     if not create:
         return Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
     group = shard.context.factory.share(group_id)
-    if (entry := shard.add_if_room(group)) is None:
-        return Refused(ErrorCode.GROUP_MAX_SIZE_REACHED, "This broker coordinates no more groups.")
+    if (entry := shard.add_if_room(group, user)) is None:
+        return Refused(ErrorCode.GROUP_MAX_SIZE_REACHED, NO_ROOM)
     return entry, group
 
 
@@ -46,7 +49,9 @@ async def share_heartbeat(
     starts = await keeper.look_up_starts(shard, request.group_id, names) if names else NO_STARTS
     if error := shard.check():
         return ShareHeartbeatResult(error, error.message)
-    entry_and_group = find_share_group(shard, request.group_id, create=request.member_epoch == JOIN_EPOCH)
+    entry_and_group = find_share_group(
+        shard, request.group_id, create=request.member_epoch == JOIN_EPOCH, user=request.user
+    )
     if isinstance(entry_and_group, Refused):
         return ShareHeartbeatResult(*entry_and_group)
     entry, group = entry_and_group

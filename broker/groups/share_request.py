@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...proto.errors import ErrorCode
 from .group_request import GroupState, Partitions
@@ -20,6 +20,7 @@ class ShareHeartbeatRequest:
     client_id: str = ""
     client_host: str = ""
     needs_aliases: bool = False  # it must know its topics before its first partitions: see `topic_aliases.py`
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
 from ..coordination.effects import StateRecord
 from .modern.membership import JOIN_EPOCH, Refused, unknown_member
-from .shard import GroupEntry, GroupShard
+from .shard import NO_ROOM, GroupEntry, GroupShard
 from .streams.group import StreamsGroup
 from .streams.heartbeat_check import check_request
 from .streams.request import DescribedStreamsGroup, StreamsHeartbeatRequest, StreamsHeartbeatResult
@@ -22,6 +22,10 @@ async def heartbeat(shard: GroupShard | ErrorCode, request: StreamsHeartbeatRequ
     if isinstance(lookup, Refused):
         return StreamsHeartbeatResult(*lookup)
     entry, group, before = lookup
+    shard.act_for(entry, request.user)
+    if not shard.context.members.allows(entry.account, group.metadata_growth(request), request.user):
+        shard.maybe_forget(entry)
+        return StreamsHeartbeatResult(shard.refusal, NO_ROOM)
     return await shard.ask_committed(
         entry, group, lambda ticket, now_ms: group.heartbeat(request, ticket, now_ms, before), StreamsHeartbeatResult
     )
@@ -38,11 +42,11 @@ def _group_for(
         # The group was deleted while the member was away. With Kafka's GROUP_ID_NOT_FOUND it would give up.
         return unknown_member(request.member_id, group_id)
     group = shard.context.factory.streams(group_id)
-    claimed = shard.claim(group)
+    claimed = shard.claim(group, request.user)
     if claimed is ErrorCode.GROUP_ID_NOT_FOUND:
         return Refused(claimed, f"Group {group_id} is not a streams group, and cannot become one while it is in use.")
     if isinstance(claimed, ErrorCode):
-        return Refused(claimed, "This broker coordinates no more groups.")
+        return Refused(claimed, NO_ROOM)
     return claimed[0], group, claimed[1]
 
 

@@ -69,6 +69,7 @@ class TransactionOffsets:
             return appended
         if not appended.is_repeated:  # otherwise the offsets that wait may be of the producer's next transaction
             shard.offsets.transaction_ended(appended.end_offset, marker.producer_id, commits=marker.commits)
+            shard.ledger.end_transaction(marker)
         error = await shard.outcome_of(appended.outcome)
         if error is ErrorCode.NONE:
             shard.settle_offsets()

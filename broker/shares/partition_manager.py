@@ -6,8 +6,8 @@ when they are first needed, because most clusters have no share group.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from .share_member import ShareMember
     from .stored_state import Snapshot
 
-logger = logging.getLogger(__name__)
-
 PARTITIONS_MAX: Final = 100_000
 """The limit for share partitions in memory, because clients can invent any number of groups."""
 _NOT_LOADED: Final = "The partition's leader writes them when a member of the group next reads it"
@@ -38,10 +36,10 @@ class SharePartitionManager:
     def __init__(self, context: ShareContext, sessions_max: int) -> None:
         self.context: Final = context
         self.sessions: Final[Budget[ShareMember]] = Budget("share_sessions", sessions_max, factor=9)
+        self.places: Final[Budget[object]] = Budget("share_partitions", PARTITIONS_MAX, factor=9)
         self._members: dict[tuple[str, str], ShareMember] = {}
         self._led: dict[tuple[str, TopicIdPartition], LedPartition] = {}
         self._is_stopped = False
-        self._has_warned = False
 
     @property
     def members(self) -> Collection[ShareMember]:
@@ -64,7 +62,12 @@ class SharePartitionManager:
             self.sessions.report("refused", user)
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
         member = self._members[group_id, member_id] = ShareMember(
-            self.context, group_id, member_id, self._led_partition, self._leadership_error, self._member_closed
+            self.context,
+            group_id,
+            member_id,
+            partial(self._led_partition, user),
+            self._leadership_error,
+            self._member_closed,
         )
         self.sessions.set(member, user, 1)
         return member
@@ -139,7 +142,7 @@ class SharePartitionManager:
         leading = self._leading(name)
         return leading if isinstance(leading, ErrorCode) else ErrorCode.NONE
 
-    def _led_partition(self, group_id: str, name: TopicIdPartition) -> LedPartition | ErrorCode:
+    def _led_partition(self, user: str, group_id: str, name: TopicIdPartition) -> LedPartition | ErrorCode:
         from .led_partition import LedPartition
 
         led = self._led.get((group_id, name))
@@ -148,10 +151,7 @@ class SharePartitionManager:
         leading = self._leading(name)
         if isinstance(leading, ErrorCode):
             return leading
-        if len(self._led) >= PARTITIONS_MAX:
-            if not self._has_warned:
-                logger.warning("share_partitions_refused limit=%d group=%r", PARTITIONS_MAX, group_id)
-            self._has_warned = True
+        if not self.places.take((group_id, name), user, 1):
             return ErrorCode.UNKNOWN_SERVER_ERROR
         led = self._led[group_id, name] = LedPartition(
             self.context, group_id, leading[0], leading[1], self._partition_closed, self._report_problems
@@ -160,6 +160,7 @@ class SharePartitionManager:
 
     def _partition_closed(self, led: LedPartition) -> None:
         del self._led[led.group_id, led.name]
+        self.places.release((led.group_id, led.name))
 
     def _member_closed(self, member: ShareMember) -> None:
         del self._members[member.group_id, member.member_id]

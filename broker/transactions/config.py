@@ -5,7 +5,7 @@ single broker has transactions, too. `transaction.state.log.load.buffer.size` is
 wait while a part of the log is loaded. `transaction.state.log.segment.bytes` is smaller, because a new coordinator
 reads the whole active segment, which is not compacted yet.
 
-Two keys are not Kafka settings. `transaction.coordinator.max.ids` limits the memory that clients can make a broker use,
+Three keys are not Kafka settings. `transaction.coordinator.max.*` limit the memory that clients can make a broker use,
 for example if each of their processes has an id of its own. For `transaction.disconnect.grace.ms`, see
 `producer_session.py`.
 
@@ -55,8 +55,15 @@ class TransactionConfig:
         "transaction.coordinator.max.ids",
         200_000,
         parse_int(minimum=1, maximum=_INT_MAX),
-        "The largest number of transactional ids that one broker coordinates. Further ids are refused until others "
-        "have expired. While there are more than half as many, each expires after a day without use.",
+        "The largest number of transactional ids that one broker coordinates. One user may have nine tenths of them. "
+        "While there are more than half as many, the ids of users who have many expire after a day without use.",
+    )
+    max_bytes: int = setting(
+        "transaction.coordinator.max.bytes",
+        512 * 1024 * 1024,
+        parse_int(minimum=1),
+        "The estimated memory that transactional ids and the partitions of their transactions may take in one broker. "
+        "One user may have nine tenths of it.",
     )
     topic_num_partitions: int = setting(
         "transaction.state.log.num.partitions",

@@ -21,6 +21,7 @@ from ..coordination.append_errors import error_of_append
 from ..coordination.client_connection import ClientConnection
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits, partition_of
+from ..coordination.ledger import StateBudget
 from ..coordination.shard import ShardState
 from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
@@ -121,11 +122,20 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 take_producer_id=self._supply.take,
                 epoch_max=epoch_max,
                 expiration_ms=config.transactional_id_expiration_ms,
-                is_crowded=lambda: self._context.id_count > config.max_ids // 2,
+                is_crowded=self._is_crowded,
                 disconnect_grace_ms=config.disconnect_grace_ms,
             ),
             markers=markers,
+            ids=StateBudget("transactional_ids", config.max_ids),
+            memory=StateBudget("transaction_state", config.max_bytes),
         )
+        self.budgets: Final = (self._context.ids, self._context.memory)
+
+    def _is_crowded(self, transactional_id: str) -> bool:
+        """Returns True if the id expires early. One user's many ids must not shorten the life of another's few."""
+        shard = self._shard(transactional_id)
+        entry = None if isinstance(shard, ErrorCode) else shard.entries.get(transactional_id)
+        return entry is not None and self._context.ids.is_crowded_by(entry.account)
 
     async def start(self) -> None:
         """Begins to keep producer ids in stock."""
@@ -245,9 +255,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         shard = self._shard_of(transactional_id)
         if isinstance(shard, ErrorCode):
             return refused(request, shard)
-        has_room = self._context.id_count < self._config.max_ids
-        if transactional_id in shard.entries or (may_be_new and has_room):
-            entry = shard.entry_of(transactional_id)
+        if not shard.admits(request):
+            result = refused(request, ErrorCode.POLICY_VIOLATION)
+        elif transactional_id in shard.entries or may_be_new:
+            entry = shard.entry_of(transactional_id, request.user if isinstance(request, InitProducerIdRequest) else "")
             transaction = entry.machine
             end_offset = entry.last_end_offset
             result = await shard.ask(
@@ -260,11 +271,6 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 return result
             if last_marker is not None and last_marker <= shard.log.leader_epoch and _is_yes(result):
                 return result
-        elif may_be_new:
-            logger.warning(
-                "transactional_id_refused transactional_id=%r max_ids=%d", *(transactional_id, self._config.max_ids)
-            )
-            result = refused(request, ErrorCode.POLICY_VIOLATION)
         else:
             result = refused(request, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
         return result if await shard.log.still_leads() else refused(request, ErrorCode.NOT_COORDINATOR)

@@ -52,7 +52,7 @@ class TransactionContext:
     """Only markers have it."""
     expiration_ms: int
     """An id that nobody uses for this long is forgotten."""
-    is_crowded: Callable[[], bool] = lambda: False
+    is_crowded: Callable[[str], bool] = lambda transactional_id: False
     """True while more than half of the allowed ids exist. Unused ones then expire after `CROWDED_EXPIRATION_MS`."""
     disconnect_grace_ms: int = 5_000
     """How long a producer may be disconnected before its open transaction is aborted."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode
@@ -37,6 +37,7 @@ class InitProducerIdRequest:
     client_host: str = ""
     connection: ClientConnection | None = None
     attempt: Attempt | None = None
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,22 +8,26 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.entry import Entry
+from ..coordination.ledger import PARSED_FACTOR
 from ..coordination.shard import Shard, ShardContext
 from ..coordination.state_log import StateLog
 from ..replication.transactions.verification import AddedPartition
-from .decisions import TransactionContext
+from .decisions import Request, TransactionContext
 from .replay import TransactionReplay
-from .requests import MarkerDelivery, MarkerSender
+from .requests import AddPartitionsRequest, InitProducerIdRequest, MarkerDelivery, MarkerSender
 from .transaction import Transaction
 
 logger = logging.getLogger(__name__)
 
 TransactionEntry = Entry[Transaction]
+
+_PARTITION_BYTES: Final = 4 * PARSED_FACTOR
 
 
 @dataclass(slots=True, kw_only=True)
@@ -32,7 +36,6 @@ class TransactionShardContext(ShardContext):
 
     transactions: TransactionContext
     markers: MarkerSender
-    id_count: int = 0  # in all shards
 
 
 class TransactionShard(Shard[Transaction]):
@@ -58,19 +61,30 @@ class TransactionShard(Shard[Transaction]):
             self.add(transactional_id, Transaction(transactional_id, self.context.transactions, now_ms, metadata))
             yield
 
-    def entry_of(self, transactional_id: str) -> TransactionEntry:
+    def admits(self, request: Request) -> bool:
+        """Returns False if the request adds an id or partitions beyond its user's share."""
+        entry = self.entries.get(request.transactional_id)
+        if isinstance(request, InitProducerIdRequest):
+            return entry is not None or self.has_room_for(request.transactional_id, request.user)
+        if entry is None or not isinstance(request, AddPartitionsRequest) or request.verify_only:
+            return True
+        metadata = entry.machine.metadata
+        added = set(request.partitions).difference(() if metadata is None else metadata.partitions)
+        return self.context.memory.allows(entry.account, _PARTITION_BYTES * len(added), entry.user)
+
+    def entry_of(self, transactional_id: str, user: str) -> TransactionEntry:
         """Returns the entry of the id, made if need be."""
         entry = self.entries.get(transactional_id)
         if entry is not None:
+            self.act_for(entry, user)
             return entry
         now_ms = self.clock.monotonic_ms()
-        return self.add(transactional_id, Transaction(transactional_id, self.context.transactions, now_ms))
+        return self.add(transactional_id, Transaction(transactional_id, self.context.transactions, now_ms), user)
 
-    def add(self, key: str, machine: Transaction) -> TransactionEntry:
-        self.context.id_count += 1
+    def add(self, key: str, machine: Transaction, user: str = "") -> TransactionEntry:
         if machine.is_committing:
             self.committing[key] = machine
-        return super().add(key, machine)
+        return super().add(key, machine, user)
 
     def decided(self, entry: TransactionEntry) -> None:
         if not self.holds(entry):
@@ -87,7 +101,6 @@ class TransactionShard(Shard[Transaction]):
 
     def remove(self, entry: TransactionEntry) -> None:
         if self.holds(entry):
-            self.context.id_count -= 1
             delivery = self._deliveries.pop(entry.key, None)
             if delivery is not None:
                 delivery.cancel()

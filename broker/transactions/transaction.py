@@ -56,6 +56,8 @@ and again: Flink's sink does so for each checkpoint. Partitions forget an idle p
 _RETRY_MS: Final = 200
 """Between two attempts to write a record that nobody waits for."""
 _LOGGED_PARTITIONS_MAX: Final = 10
+_CLIENT_ID_LENGTH_MAX: Final = 255
+"""The client id is only shown to operators. It is in no record, so no budget counts it."""
 
 
 class Markers(NamedTuple):
@@ -293,7 +295,7 @@ class Transaction:
 
     def _note_client(self, request: Request, result: Response) -> None:
         if isinstance(request, InitProducerIdRequest) and isinstance(result, ProducerResult) and not result.error:
-            self.client_id = request.client_id
+            self.client_id = request.client_id[:_CLIENT_ID_LENGTH_MAX]
             self.client_host = request.client_host
             if request.producer_id is None:
                 self._liveness = None  # another process uses the id now
@@ -492,7 +494,9 @@ class Transaction:
                 self._log_time_out(metadata, now_ms)
             return self._write([abort(metadata, self._context, former=metadata.current, timed_out=True)], [])
         if metadata is not None:
-            if now_ms < self._used_ms + self._context.expiration_ms and not self._context.is_crowded():
+            if now_ms < self._used_ms + self._context.expiration_ms and not self._context.is_crowded(
+                self.transactional_id
+            ):
                 self._unused_days += 1
                 return []
             if self._liveness is not None and self._liveness.is_connected:  # its process may go on at any time

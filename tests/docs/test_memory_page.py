@@ -11,6 +11,8 @@ ROOT = Path(__file__).parents[2]
 _CONNECTION, _GRPC = "broker/kafka/test_connection.py", "broker/rpc/test_client_memory.py"
 _LARGE, _SHARES = "broker/rpc/test_large_batches.py", "broker/kafka/handlers/test_share_fetch.py"
 _HTTP = "registry/test_listener.py"
+_GROUPS = "broker/groups/test_user_shares.py"
+_TRANSACTIONS = "broker/transactions/test_coordinator.py"
 TESTS = {
     "kafka_requests": (_CONNECTION, "unfinished_requests_of_some_users_do_not_stop_another"),
     "kafka_paused": (_CONNECTION, "only_so_many_connections_of_a_user_wait_for_memory"),
@@ -24,6 +26,12 @@ TESTS = {
     ),
     "share_sessions": (_SHARES, "one_user_cannot_take_all_share_sessions"),
     "share_session_partitions": (_SHARES, "the_share_sessions_of_a_user_have_only_so_many_partitions"),
+    "share_partitions": ("broker/shares/test_partition_manager.py", "the_partitions_of_one_user_leave_room"),
+    "groups": (_GROUPS, "the_groups_of_one_user_leave_room_for_another"),
+    "group_state": (_GROUPS, "the_stored_state_of_one_user_leaves_room_for_another"),
+    "group_members": (_GROUPS, "the_members_of_one_user_leave_room_for_another"),
+    "transactional_ids": (_TRANSACTIONS, "the_ids_of_one_user_neither_keep_out_nor_expire_those_of_another"),
+    "transaction_state": (_TRANSACTIONS, "a_transaction_at_the_end_of_its_users_share_cannot_grow"),
     "grpc_arriving": (_GRPC, "the_connection_with_the_most_unfinished_requests_is_closed"),
     "grpc_requests": (_GRPC, "a_user_whose_waiting_requests_use_up_its_share_is_refused"),
     "grpc_calls": ("broker/rpc/test_logins.py", "a_user_has_only_so_many_calls_at_a_time"),

@@ -16,6 +16,7 @@ from klamm.broker.coordination.batches import Producer
 from klamm.broker.coordination.coordinator import Coordinator
 from klamm.broker.coordination.effects import Append, Effects, Reply, StateRecord, Ticket, Token
 from klamm.broker.coordination.entry import Entry
+from klamm.broker.coordination.ledger import StateBudget
 from klamm.broker.coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
 from klamm.broker.coordination.shard import Shard, ShardContext
 from klamm.broker.coordination.state_log import StateLog
@@ -131,7 +132,13 @@ class CounterCoordinator(Coordinator[CounterShard]):
     def __init__(self, **named: Any) -> None:
         super().__init__(topic=COUNTERS_TOPIC, too_long=ErrorCode.INVALID_REQUEST, **named)
         self._context = ShardContext(
-            clock=named["clock"], timer=self._timer, guard=self._guard, append_timeout_ms=1_000, read_bytes=1_024
+            clock=named["clock"],
+            timer=self._timer,
+            guard=self._guard,
+            append_timeout_ms=1_000,
+            read_bytes=1_024,
+            ids=StateBudget("counters", 100_000),
+            memory=StateBudget("counter_state", 2**30),
         )
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> CounterShard:

@@ -382,10 +382,16 @@ class FakeStateLog:
 
 def _log_record(batch: Batch, offset: Offset, record: StateRecord) -> LogRecord:
     if batch.producer is None:
-        return LogRecord(offset, record.key, record.value, written_ms=batch.written_ms)
+        return LogRecord(offset, record.key, record.value, written_ms=batch.written_ms, account=record.account)
     producer_id, producer_epoch = batch.producer.producer_id, batch.producer.producer_epoch
     return TransactionalRecord(
-        offset, record.key, record.value, producer_id, producer_epoch, written_ms=batch.written_ms
+        offset,
+        record.key,
+        record.value,
+        producer_id,
+        producer_epoch,
+        written_ms=batch.written_ms,
+        account=record.account,
     )
 
 

@@ -44,7 +44,7 @@ class TransactionalId:
             take_producer_id=self._take_producer_id,
             epoch_max=epoch_max,
             expiration_ms=expiration_ms,
-            is_crowded=lambda: self.is_crowded,
+            is_crowded=lambda _: self.is_crowded,
         )
         self.log: list[tuple[StateRecord, ...]] = []  # the leader's, by batches
         self.replicated = 0  # batches that every replica in sync has

@@ -214,8 +214,8 @@ class ClassicGroup:
 
     @property
     def metadata_bytes(self) -> int:
-        """The memory that the protocols of all members take, about."""
-        return self._rebalance.members.metadata_bytes
+        """The memory that all members and pending ids take, about."""
+        return self.members.metadata_bytes + self.members.pending_bytes
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
         """Returns the bytes of one member, named by its id or its instance id; 0 if there is no such member."""

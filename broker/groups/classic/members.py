@@ -23,11 +23,17 @@ Protocols = tuple[tuple[str, bytes], ...]
 """Name and metadata of each protocol that a member supports, in its order of preference."""
 _PROTOCOL_OVERHEAD: Final = 200
 """The memory that a protocol takes besides its name and metadata, about."""
+_MEMBER_OVERHEAD: Final = 500
 
 
 def size_of(protocols: Protocols) -> int:
     """Estimates the memory that the protocols take, in bytes."""
     return sum(_PROTOCOL_OVERHEAD + len(name) + len(metadata) for name, metadata in protocols)
+
+
+def size_without_protocols(member: Member | JoinRequest) -> int:
+    """Estimates the memory that a member and its names take, in bytes."""
+    return _MEMBER_OVERHEAD + len(member.member_id) + len(member.client_id) + len(member.group_instance_id or "")
 
 
 @dataclass(slots=True)
@@ -140,7 +146,7 @@ class Members:
         self._static: dict[str, str] = {}  # instance id to member id
         self._joined = 0  # the number of `joined` members
         self._speakers: dict[str, int] = {}  # protocol name to the number of members that support it
-        self.metadata_bytes = 0  # of the protocols of all members
+        self.metadata_bytes = 0  # of all members, with their protocols
 
     def __len__(self) -> int:
         return len(self._members)
@@ -153,6 +159,11 @@ class Members:
 
     def __getitem__(self, member_id: str) -> Member:
         return self._members[member_id]
+
+    @property
+    def pending_bytes(self) -> int:
+        """The approximate memory of the pending ids. Each contains a client id, so it can be long."""
+        return _MEMBER_OVERHEAD * len(self.pending) + sum(map(len, self.pending))
 
     @property
     def joined_count(self) -> int:
@@ -261,7 +272,7 @@ class Members:
 
     def _count(self, member: Member, by: int) -> None:
         self._joined += by if member.joined else 0
-        self.metadata_bytes += by * size_of(member.protocols)
+        self.metadata_bytes += by * (size_without_protocols(member) + size_of(member.protocols))
         for name in {name for name, _ in member.protocols}:
             speakers = self._speakers.get(name, 0) + by
             if speakers:

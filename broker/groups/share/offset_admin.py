@@ -40,11 +40,13 @@ class OffsetAdmin:
         self._leaders = keeper.leaders
         self._shard_of = shard_of
 
-    def _find(self, group_id: str, *, create: bool = False) -> tuple[GroupShard, GroupEntry, ShareGroup] | Refused:
+    def _find(
+        self, group_id: str, *, create: bool = False, user: str = ""
+    ) -> tuple[GroupShard, GroupEntry, ShareGroup] | Refused:
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return Refused(shard, shard.message)
-        lookup = find_share_group(shard, group_id, create=create)
+        lookup = find_share_group(shard, group_id, create=create, user=user)
         return lookup if isinstance(lookup, Refused) else (shard, *lookup)
 
     async def describe(
@@ -79,7 +81,7 @@ class OffsetAdmin:
 
         return DescribedOffsets(ErrorCode.NONE, "", tuple(described(*partition) for partition in wanted))
 
-    async def alter(self, group_id: str, resets: Sequence[PartitionReset]) -> ChangedOffsets:
+    async def alter(self, group_id: str, resets: Sequence[PartitionReset], user: str = "") -> ChangedOffsets:
         """Replaces snapshots. Creates the group if it does not exist, as Kafka does."""
         replaced = [reset for reset in resets if reset.snapshot is not None]
         epochs = await self._leader_epochs(group_id, replaced)
@@ -87,7 +89,7 @@ class OffsetAdmin:
         begun = {reset.topic for reset in resets if reset.snapshot is None}
         if begun and not isinstance(current := self._shard_of(group_id), ErrorCode):
             starts = await self._keeper.look_up_starts(current, group_id, sorted(begun))
-        if isinstance(lookup := self._find(group_id, create=True), Refused):
+        if isinstance(lookup := self._find(group_id, create=True, user=user), Refused):
             return ChangedOffsets(*lookup)
         shard, entry, group = lookup
         if (replaced or not begun) and (error := group.check_delete()):

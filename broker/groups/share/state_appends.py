@@ -35,6 +35,13 @@ def append(
     refusal = ErrorCode.NONE
     pieces = list(_pieces(stored, changes, min(BATCH_BYTES, shard.log.max_batch_bytes)))
 
+    entry = shard.entries.get(stored.group_id)
+    account = "" if entry is None else entry.account
+    user = "" if entry is None else entry.user
+    # Only new partitions need room. Acknowledgements must be stored, or their jobs would run again.
+    adds_partitions = any(partition not in stored.partitions for partition in changes)
+    if_full = shard.refusal if adds_partitions else ErrorCode.NONE
+
     def done(is_last: bool, error: ErrorCode, in_log: bool) -> None:
         nonlocal refusal
         if error is not ErrorCode.NONE:
@@ -45,7 +52,17 @@ def append(
             committed(error)
 
     for number, (records, piece) in enumerate(pieces, start=1):
-        shard.queue.now(Write(records, partial(stored.apply, piece), partial(done, number == len(pieces))))
+        shard.queue.now(
+            Write(
+                records,
+                partial(stored.apply, piece),
+                partial(done, number == len(pieces)),
+                None,
+                account,
+                user,
+                if_full,
+            )
+        )
         if refusal is not ErrorCode.NONE:
             break
     return error_of_append(refusal)

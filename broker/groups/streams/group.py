@@ -53,7 +53,6 @@ class StreamsGroup:
     """Implements `Group` and `Rebalances`. `wall_ms` is read only for the time at which it became empty."""
 
     type = GroupType.STREAMS
-    metadata_bytes = 0
     mirrors_log = True
     classic_protocol = None
     may_expire = True
@@ -82,6 +81,14 @@ class StreamsGroup:
         self._keeps_topology = keeps_topology
         self._succession: Succession[StreamsHeartbeatRequest] = Succession(is_connected)
         self._epoch_since_wall_ms = -1  # when the group got its epoch; -1: unknown
+
+    @property
+    def metadata_bytes(self) -> int:
+        return self._heartbeats.offset_bytes
+
+    def metadata_growth(self, request: StreamsHeartbeatRequest) -> int:
+        """Returns the most that a heartbeat can add to `metadata_bytes`. A member that leaves adds nothing."""
+        return 0 if request.member_epoch < 0 else self._heartbeats.offset_growth(request)
 
     @property
     def state(self) -> GroupState:

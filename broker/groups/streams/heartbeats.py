@@ -20,6 +20,8 @@ from .topology import TaskId, Topology
 
 _NO_HURRY: Final = (StatusCode.MISSING_SOURCE_TOPICS, StatusCode.INCORRECTLY_PARTITIONED_TOPICS)
 """Kafka Streams gives up after it has waited two heartbeat intervals for its source topics."""
+_OFFSET_BYTES: Final = 200
+"""An estimate of the memory that the reported offset of one task takes."""
 
 
 class Heartbeats:
@@ -36,6 +38,19 @@ class Heartbeats:
         self._delayed_until_ms = 0  # the end of the initial delay
         self._assigned_ms: int | None = None  # of the last target assignment
         self._changed_ms: int | None = None  # None: before this coordinator loaded the group
+
+    @property
+    def offset_bytes(self) -> int:
+        """The approximate memory of the offsets that members have reported."""
+        return _OFFSET_BYTES * (sum(map(len, self.offsets.values())) + sum(map(len, self.end_offsets.values())))
+
+    def offset_growth(self, request: StreamsHeartbeatRequest) -> int:
+        """Returns the most that a request can add to `offset_bytes`."""
+        count = 0
+        for kept, reported in ((self.offsets, request.task_offsets), (self.end_offsets, request.task_end_offsets)):
+            if reported is not None:
+                count += len(reported) - len(kept.get(request.member_id, ()))
+        return _OFFSET_BYTES * count
 
     def topics_changed(self, topics: TopicsView) -> None:
         """Notes the new topics. The next heartbeat takes them into account."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -68,6 +68,7 @@ class StreamsHeartbeatRequest:
     client_id: str = ""
     client_host: str = ""
     connection_id: int = 0
+    user: str = field(default="", compare=False)  # whose share of the memory it uses
 
     @property
     def owned(self) -> Tasks | None:

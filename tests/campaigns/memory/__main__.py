@@ -30,6 +30,7 @@ import confluent_kafka
 import psutil
 from campaigns.memory.attacks import (
     ATTACKS,
+    COORDINATOR_LIMITS,
     DELAYED_TOPICS,
     GROUP,
     LARGE_TOPIC,
@@ -37,6 +38,8 @@ from campaigns.memory.attacks import (
     OWN_TOPIC,
     TIERED_RECORDS,
     TIERED_TOPIC,
+    WIDE_PARTITIONS,
+    WIDE_TOPIC,
     Attack,
     Target,
     run_attack,
@@ -135,7 +138,9 @@ def _round(
 def _prepare(cluster: LocalCluster) -> None:
     """Gives the attacker topics, a group and subjects of its own, with enough in them."""
     cluster.allow("app", "read", "write", topic="own*")
-    cluster.allow("app", "read", group=GROUP)
+    cluster.allow("app", "read", group=f"{GROUP}*")
+    cluster.allow("app", "delete", group=f"{GROUP}*")
+    cluster.allow("app", "write", transactional_id="own*")
     settings = cluster.client_settings("klamm", "admin")
     with Admin(**settings) as admin:
         configs = {
@@ -149,6 +154,7 @@ def _prepare(cluster: LocalCluster) -> None:
         for topic in DELAYED_TOPICS:
             admin.create_topics([NewTopic(topic, 1, 1, {}, not_copied)])
             admin.ensure_delays(topic)
+        admin.create_topics([NewTopic(WIDE_TOPIC, WIDE_PARTITIONS, 1, {}, not_copied)])
         tiered = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "10000000"}
         admin.create_topics([NewTopic(TIERED_TOPIC, 1, 1, {}, tiered)])
     with Producer(**settings, max_request_size=30_000_000) as producer:
@@ -187,7 +193,7 @@ def main() -> int:
     parser.add_argument("buffers", nargs="*", help="attack only these")
     wanted = parser.parse_args().buffers
     _pin(0, _CORES[:-1])  # the servers inherit this
-    settings = {"log.retention.check.interval.ms": 5_000}
+    settings = {"log.retention.check.interval.ms": 5_000} | COORDINATOR_LIMITS
     cluster = LocalCluster(1, 1, settings=settings, combined=True, secure=True, registry=True, bucket=True, spare=False)
     with cluster, ExitStack() as exits:
         _prepare(cluster)

@@ -29,12 +29,24 @@ from harness.kafka_client import part
 from harness.record_batches import record_batch
 from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
+from klamm.proto.errors import ErrorCode
 from klamm.proto.records.codec import build_batch, new_builder
 
 MIB: Final = 1 << 20
 OWN_TOPIC, LARGE_TOPIC, TIERED_TOPIC, GROUP = "own", "own-large", "own-tiered", "own"
 DELAYED_TOPICS: Final = tuple(f"own-delays-{number}" for number in range(8))
 TIERED_RECORDS: Final = 300
+WIDE_TOPIC: Final = "own-wide"
+WIDE_PARTITIONS: Final = 100
+COORDINATOR_LIMITS: Final = {
+    "group.coordinator.max.groups": 5_000,
+    "group.coordinator.max.bytes": 128 * MIB,
+    "transaction.coordinator.max.ids": 5_000,
+    "transaction.coordinator.max.bytes": 24 * MIB,
+    "offsets.topic.num.partitions": 1,
+    "transaction.state.log.num.partitions": 1,
+}
+"""These are lower than the defaults, so that an attack soon reaches them."""
 _PUBLISH, _STREAM, _FETCH = (
     "/klamm.records.v1.Records/Publish",
     "/klamm.v1.Broker/ProduceStream",
@@ -198,24 +210,121 @@ def fetch_sessions(target: Target) -> None:
 
 
 def share_sessions(count: int, partitions: int, target: Target) -> None:
-    make, connection = partial(part, "share_fetch", 1), target.at_kafka()
+    _open_sessions(target.at_kafka(), _share_fetch(GROUP, uuid.uuid4(), partitions), count)
+
+
+def _share_fetch(group_id: str, topic_id: uuid.UUID, partitions: int) -> bytes:
+    make = partial(part, "share_fetch", 1)
     wanted = tuple(make("FetchPartition", partition_index=n, acknowledgement_batches=()) for n in range(partitions))
-    request = wire.frame(
+    return wire.frame(
         "share_fetch",
         1,
-        group_id=GROUP,
+        group_id=group_id,
         member_id="0" * 32,
         share_session_epoch=0,
         max_wait=timedelta(0),
         min_bytes=0,
         max_records=1,
         batch_size=1,
-        topics=(make("FetchTopic", topic_id=uuid.uuid4(), partitions=wanted),),
+        topics=(make("FetchTopic", topic_id=topic_id, partitions=wanted),),
         forgotten_topics_data=(),
     )
+
+
+def _open_sessions(connection: socket.socket, request: bytes, count: int) -> None:
     for _ in range(count):
         connection.sendall(request.replace(b"0" * 32, uuid.uuid4().hex.encode()))
         wire.read_frame(connection)
+
+
+def _at_coordinator(target: Target, key_type: int) -> socket.socket:
+    """Returns a connection once the broker coordinates groups (0) or transactions (1)."""
+    connection = target.at_kafka()
+    connection.settimeout(60)
+    listing = "list_transactions" if key_type else "list_groups"
+    filters = {"state_filters": ("Dead",), "producer_id_filters": ()} if key_type else {}
+    while (
+        wire.call(connection, "find_coordinator", 1, key=GROUP, key_type=key_type).error_code
+        or wire.call(connection, listing, 0, **filters).error_code
+    ):
+        time.sleep(0.1)
+    return connection
+
+
+def _without_groups(target: Target) -> socket.socket:
+    """Deletes the empty groups of earlier attacks, and returns a connection to their coordinator."""
+    connection = _at_coordinator(target, 0)
+    group_ids = tuple(group.group_id for group in wire.call(connection, "list_groups", 0).groups)
+    for start in range(0, len(group_ids), 100):
+        wire.call(connection, "delete_groups", 1, groups_names=group_ids[start : start + 100])
+    return connection
+
+
+def _until_refused(refusal: ErrorCode, add: Callable[[str], int]) -> None:
+    """Calls `add` with new names until it returns an error, which must be the refusal."""
+    number = 0
+    while not (error := add(f"own-{number}")):
+        number += 1
+    assert error == refusal, error
+
+
+def committed_offsets(partitions: int, metadata_bytes: int, target: Target) -> None:
+    connection = _without_groups(target)
+    make = partial(part, "offset_commit", 5)
+    offset = partial(make, "OffsetCommitRequestPartition", committed_offset=0, committed_metadata="x" * metadata_bytes)
+    offsets = tuple(offset(partition_index=number) for number in range(partitions))
+    topics = (make("OffsetCommitRequestTopic", name=WIDE_TOPIC, partitions=offsets),)
+
+    def commit(group_id: str) -> int:
+        response = wire.call(connection, "offset_commit", 5, group_id=group_id, member_id="", topics=topics)
+        return int(response.topics[0].partitions[0].error_code)
+
+    _until_refused(ErrorCode.GROUP_MAX_SIZE_REACHED, commit)
+
+
+def large_members(target: Target) -> None:
+    connection = _without_groups(target)
+    protocols = (part("join_group", 0, "JoinGroupRequestProtocol", name="p", metadata=bytes(250_000)),)
+    member = {"session_timeout": timedelta(minutes=1), "member_id": "", "protocol_type": "t", "protocols": protocols}
+
+    def join(name: str) -> int:
+        return int(wire.call(connection, "join_group", 0, group_id=f"{name}-{uuid.uuid4()}", **member).error_code)
+
+    _until_refused(ErrorCode.GROUP_MAX_SIZE_REACHED, join)
+
+
+def transactions(partitions: int, target: Target) -> None:
+    connection = _at_coordinator(target, 1)
+    api = "add_partitions_to_txn"
+    topic = part(api, 1, "AddPartitionsToTxnTopic", name=WIDE_TOPIC, partitions=tuple(range(partitions)))
+
+    def begin(name: str) -> int:
+        producer = wire.call(
+            connection, "init_producer_id", 1, transactional_id=name, transaction_timeout=timedelta(minutes=15)
+        )
+        if producer.error_code or not partitions:
+            return int(producer.error_code)
+        response = wire.call(
+            connection,
+            api,
+            1,
+            v3_and_below_transactional_id=name,
+            v3_and_below_producer_id=producer.producer_id,
+            v3_and_below_producer_epoch=producer.producer_epoch,
+            v3_and_below_topics=(topic,),
+        )
+        return int(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
+
+    _until_refused(ErrorCode.POLICY_VIOLATION, begin)
+
+
+def share_partitions(target: Target) -> None:
+    """Reads a topic in the name of many groups that do not exist."""
+    connection = _at_coordinator(target, 0)
+    topics = wire.call(connection, "metadata", 12, topics=None, include_topic_authorized_operations=False).topics
+    [topic_id] = [topic.topic_id for topic in topics if topic.name == WIDE_TOPIC]
+    request = _share_fetch(f"{GROUP}-{'0' * 32}", topic_id, WIDE_PARTITIONS)
+    _open_sessions(connection, request, 1_000)
 
 
 def unfinished_calls(path: str, connections: int, calls: int, size: int, target: Target, pause_s: float = 0) -> None:
@@ -440,6 +549,13 @@ ATTACKS: Final = (
     Attack("schemas to parse", "300 schemas of 500 fields", slow_schemas, 256, "registry"),
     Attack("http_requests", "600 unfinished logins", slow_logins_at_the_console, 256, "console"),
     Attack("console_readers", "40 unread exports", live_views, 1_536, "console"),
+    # What coordinators have stored outlasts the attacker, so these come late.
+    Attack("groups", "groups with one offset", partial(committed_offsets, 1, 0), 64),
+    Attack("group_state", "groups with 20 offsets of 4 KB", partial(committed_offsets, 20, 4_000), 192),
+    Attack("group_members", "members of 250 KB", large_members, 320),
+    Attack("transactional_ids", "ids without a transaction", partial(transactions, 0), 64),
+    Attack("transaction_state", "transactions of 100 partitions", partial(transactions, WIDE_PARTITIONS), 96),
+    Attack("share_partitions", "1,000 groups of 100", share_partitions, 400),
     Attack("console visits", "150 logins", partial(visits, 150), 256, "console"),  # last, because visits stay
     # This is the broker's last, because the records keep moving. It fills the buffer for decompression too.
     Attack("delayed_records", "24 delayed batches that expand to 60 MB", delayed_batches, 256 + 256),

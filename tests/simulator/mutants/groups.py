@@ -45,7 +45,7 @@ MUTANTS: Final = (
             rewrite(
                 shard_loader,
                 "_read",
-                ("            for record in piece:\n                replay.replay(record)", "            pass"),
+                ("for record in piece:", "for record in ():"),
             ),
         ),
         prefer=("kills",),

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.coordination.waiting_commits import WaitingCommits
 from klamm.broker.groups.committed_offsets import CommittedOffsets
 from klamm.broker.groups.group_replay import GroupReplay
 from klamm.broker.groups.transaction_offsets import TransactionOffsets
-from klamm.broker.groups.waiting_commits import WaitingCommits
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import OpenTransactions
 from klamm.broker.log.producers.producer_state import ProducerStates

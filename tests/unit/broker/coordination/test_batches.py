@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from klamm.broker.coordination.batches import Producer, batches_to_replay, encode_batch
+from klamm.broker.coordination.batches import Producer, batch_size_bytes, batches_to_replay, decode_batch, encode_batch
 from klamm.broker.coordination.effects import StateRecord
+from klamm.broker.coordination.ledger import account_of
 from klamm.proto.errors import CorruptRecordError
-from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
+from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import parse_header, set_offset_and_epoch
 from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
 
@@ -50,3 +51,13 @@ def test_an_impossible_length_is_an_error() -> None:
     damaged[8:12] = bytes(4)
     with pytest.raises(CorruptRecordError):
         batches_to_replay(bytes(damaged), set())
+
+
+def test_records_keep_their_accounts_within_the_estimated_size() -> None:
+    accounts = ["", *[account_of("User:" + "x" * 1_000)] * 80]
+    records = [StateRecord(bytes(10_000), bytes(10_000), account) for account in accounts]
+    batch = encode_batch(records, 0)
+    [decoded] = decode_batch(batch, parse_header(batch), Offset(0))
+    assert isinstance(decoded, list)
+    assert [record.account for record in decoded] == accounts
+    assert len(batch) <= batch_size_bytes(records)

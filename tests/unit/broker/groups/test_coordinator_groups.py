@@ -372,9 +372,9 @@ def test_members_of_all_groups_together_say_so_much_about_themselves_and_no_more
         assert (await join("c", 40_000)).error is NONE
         await coordinator.sync(sync_request("b", second))
         await under_test.failover()  # the log has only b
-        assert 40_000 < context.metadata_bytes < 41_000
+        assert 40_000 < context.members.total < 41_000
         await asyncio.sleep(11)  # its session ends
-        assert context.metadata_bytes == 0
+        assert context.members.total == 0
 
     run(scenario, config=GroupConfig(member_metadata_bytes_max=100_000))
 

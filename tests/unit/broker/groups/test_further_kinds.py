@@ -218,7 +218,7 @@ class Coordinator(GroupCoordinator):
         if (found := shard.find(group_id, kind)) is not None:
             entry, group = found
         else:
-            claimed = shard.claim(group := kind(group_id))
+            claimed = shard.claim(group := kind(group_id), "")
             if isinstance(claimed, ErrorCode):
                 return claimed
             entry, before = claimed

@@ -522,3 +522,22 @@ async def test_records_that_are_archived_without_dead_letters_are_counted_and_lo
     assert f"jobs_dropped group={GROUP!r} partition=t-0 count=2" in line
     counts = {family.name: [each.value for each in family.samples] for family in share_families(it.share_manager)}
     assert counts["klamm_share_dropped_records_total"] == [2]
+
+
+@with_share_leader()
+async def test_the_partitions_of_one_user_leave_room_for_another(it: ShareLeader) -> None:
+    async def read(group_id: str, user: str) -> list[ErrorCode]:
+        member = it.share_manager.open(group_id, "a", user)
+        assert isinstance(member, ShareMember)
+        member.change_partitions([it.partition()], ())
+        return await errors(take(member))
+
+    places = it.share_manager.places
+    places.limit = 10
+    places.set("other partitions", "greedy", 9)
+    await it.fill(1)
+    assert await read("greedy", "greedy") == [ErrorCode.UNKNOWN_SERVER_ERROR]
+    assert await read(GROUP, "modest") == [ErrorCode.NONE]
+    assert places.held_by("modest") == 1
+    await it.share_manager.shutdown()
+    assert places.held_by("modest") == 0

@@ -550,3 +550,36 @@ def test_unreadable_records_do_not_stop_a_coordinator(caplog: pytest.LogCaptureF
 
     run(scenario)
     assert caplog.text.count("transaction_record_skipped") == 3
+
+
+def test_the_ids_of_one_user_neither_keep_out_nor_expire_those_of_another() -> None:
+    async def scenario(broker: Coordinated) -> None:
+        async def begin(name: str, user: str) -> ErrorCode:
+            return (await broker.coordinator.init_producer_id(InitProducerIdRequest(name, 60_000, user=user))).error
+
+        assert await begin("early", "modest") is NONE
+        errors = [await begin(f"id-{number}", "greedy") for number in range(20)]
+        assert errors == [NONE] * 18 + [ErrorCode.POLICY_VIOLATION] * 2
+        await broker.fail_over()
+        assert await begin("more", "greedy") is ErrorCode.POLICY_VIOLATION
+        assert await begin("late", "modest") is NONE
+        await asyncio.sleep(2 * 86_400)
+        assert [described.error for described in await broker.coordinator.describe(["early", "late"])] == [NONE, NONE]
+
+    run(scenario, config=TransactionConfig(max_ids=20))
+
+
+def test_a_transaction_at_the_end_of_its_users_share_cannot_grow_but_can_commit() -> None:
+    async def scenario(broker: Coordinated) -> None:
+        coordinator = broker.coordinator
+        producer = await coordinator.init_producer_id(InitProducerIdRequest(NAME, 60_000, user="greedy"))
+        assert await coordinator.add_partitions(add(producer, A)) == (NONE,)
+        for number in range(30):
+            await coordinator.init_producer_id(InitProducerIdRequest(f"id-{number}", 60_000, user="greedy"))
+        many = [TransactionPartition("__consumer_offsets", number) for number in range(50)]
+        assert set(await coordinator.add_partitions(add(producer, *many))) == {ErrorCode.POLICY_VIOLATION}
+        assert await coordinator.add_partitions(add(producer, A)) == (NONE,)
+        assert (await coordinator.end(end(producer))).error is NONE
+        assert (await coordinator.init_producer_id(InitProducerIdRequest("other", 60_000, user="modest"))).error is NONE
+
+    run(scenario, config=TransactionConfig(max_bytes=20_000))
