@@ -425,6 +425,31 @@ OF_KLAMM: Final = (
         "is_internal_topic(created.name)",
         "False",
     ),
+    Hole("test_the_bucket_has_no_secret", "broker/tiering/rounds.py", "remove_secret(record)", "pass"),
+    Hole(
+        "test_a_token_is_refused_by_another_cluster_with_the_same_secret",
+        "broker/security/login_token.py",
+        "cluster_id.encode() + ",
+        "",
+    ),
+    Hole(
+        "test_a_token_that_lasts_longer_than_a_login_is_refused",
+        "broker/security/login_token.py",
+        "expires_ms - now_ms > LIFETIME_MS_MAX + _CLOCK_SKEW_MS_MAX",
+        "False",
+    ),
+    Hole(
+        "test_a_cluster_with_acls_is_restored_into_open_nodes_only_on_request",
+        "deploy/node/restoring.py",
+        "self.check_metadata(old)",
+        "pass",
+    ),
+    Hole(
+        "test_other_accounts_cannot_enter_the_folders_of_a_sink",
+        "tables/iceberg/catalog.py",
+        "table_folder.mkdir(mode=0o700, ",
+        "table_folder.mkdir(",
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)
