@@ -96,8 +96,10 @@ class GrpcPorts:
             guards.append(LoginGuard(services.logins, memory.expel, memory.identify))
         if self._config.authorization.enabled:
             from .rpc.entry_guard import EntryGuard
+            from .rpc.refusals import RefusalExplainer
 
             guards.append(EntryGuard(services.broker.entries_max))
+            guards.append(RefusalExplainer())
         return guards
 
     def _bind_for_clients(

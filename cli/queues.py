@@ -13,6 +13,8 @@ from ..client.operations.units import parse_duration_ms, shown_value
 from ..client.operations.wording import count_of
 from ..client.queue_settings import START
 from ..client.structs import GroupDescription
+from ..proto.delays import INBOX_SUFFIX, LADDER_SUFFIX
+from ..proto.errors import TopicAuthorizationFailedError
 from ..proto.identifiers import TopicPartition
 from ..proto.problems import retention_warnings
 from . import dead_letters
@@ -28,6 +30,7 @@ from .terminal.output import (
     cluster_at,
     confirm,
     connected_admin,
+    fail,
     parse_pairs,
     print_json,
     print_table,
@@ -165,11 +168,25 @@ def set_up(
             settings=settings,
         )
         values = queues.queue_settings(admin, queue)
+        if delays:
+            _require_delays(admin, queue, topics)
     if as_json:
         print_json({"group_id": queue, "settings": values})
     else:
         rows = [(name, shown_value(name, value) or None) for name, value in values.items()]
         print_table(("setting", "value"), rows, title=f"queue {queue}")
+
+
+def _require_delays(admin: Admin, queue: str, topics: list[str] | None) -> None:
+    """Fails if the user may not set up delays. `ensure_queue` only logs that, because workers call it too."""
+    for topic in topics or sorted({partition.topic for partition in admin.list_share_group_offsets(queue)}):
+        try:
+            admin.ensure_delays(topic)
+        except TopicAuthorizationFailedError as error:
+            fail(
+                f"the queue is set up, but without delays: {error}. Delays need Write and DescribeConfigs on {topic}, "
+                f"and Create on {topic}{INBOX_SUFFIX} and {topic}{LADDER_SUFFIX}. Grant these, or pass --no-delays"
+            )
 
 
 commands.command("dead-letters")(dead_letters.show)

@@ -29,11 +29,8 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
         theirs = migration.source.patiently(migration.source.acls)
     except SecurityDisabledError:
         theirs = set()
-    except ClusterAuthorizationFailedError:
-        raise KafkaConfigurationError(
-            "to read the ACLs, the user needs the operation Describe on the source cluster. Grant that, or use "
-            "--without-rights"
-        ) from None
+    except ClusterAuthorizationFailedError as error:
+        raise KafkaConfigurationError(f"to read the ACLs, {error}. Grant that, or use --without-rights") from None
     if not theirs:
         return set(), set()
     try:

@@ -37,13 +37,22 @@ from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
 from ..client.admin.security import ClientQuota
+from ..client.security import OAUTHBEARER
 from ..client.structs import EARLIEST, LATEST, BrokerAddress, ConfigResourceType, OffsetAndMetadata
 from ..kafka_client.client_settings import ClientSettings
 from ..kafka_client.connection import Connection, check
 from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from ..proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolError, ConsumerProtocolSubscription
-from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, LeaderNotAvailableError, NetworkError
+from ..proto.errors import (
+    ErrorCode,
+    KafkaConfigurationError,
+    KafkaError,
+    LeaderNotAvailableError,
+    NetworkError,
+    error_for,
+)
 from ..proto.identifiers import NONE_ID, TopicPartition
+from ..proto.refusals import REFUSED_RESOURCE, refusal_text
 
 T = TypeVar("T")
 
@@ -59,6 +68,7 @@ _RESOURCES_PER_REQUEST: Final = 200
 _DEFAULT_CONFIG: Final = 5
 _GROUP_CONFIG: Final = 8
 _ANY: Final = 1
+_ABOUT_SETTINGS: Final = (DescribeClientQuotasRequest, ListConfigResourcesRequest)
 _OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 
@@ -177,7 +187,8 @@ class Source:
             allowed = topic.topic_authorized_operations  # negative if the broker does not say
             may_read = allowed < 0 or bool(allowed & (1 << Operation.READ))
             if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED or not may_read:
-                error = "the user needs the operations Read and DescribeConfigs on it at the source"
+                missing = Operation.DESCRIBE_CONFIGS if may_read else Operation.READ
+                error = f"{refusal_text(self._user(), missing, ResourceType.TOPIC, topic.name)} at the source"
             elif result.error_code or topic.topic_id is None:
                 error = f"the source does not describe it: {result.error_message or 'it has no id'}"
             settings = {entry.name: entry.value for entry in result.configs if entry.value is not None}
@@ -226,7 +237,7 @@ class Source:
         for topic in response.responses:
             for partition in topic.partitions:
                 name = TopicPartition(topic_names[topic.topic_id], partition.partition_index)
-                outcomes[name] = _fetched(partition)
+                outcomes[name] = self._refusal(partition, Operation.READ, name.topic) or _fetched(partition)
         return outcomes
 
     def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
@@ -277,7 +288,7 @@ class Source:
             request = _build(ListOffsetsRequest, replica_id=NONE_ID, isolation_level=int(committed), topics=topics)
             response = self._ask(broker_id, request)
             for name, partition in _by_partition(response.topics).items():
-                check(partition, f"{name} at the source")
+                self._check(partition, f"{name} at the source", Operation.DESCRIBE, name.topic)
                 offsets[name] = partition.offset
         return offsets
 
@@ -308,6 +319,7 @@ class Source:
         if is_share_group:
             wanted = _build(DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
             [response] = self._ask(broker_id, DescribeShareGroupOffsetsRequest(groups=(wanted,))).groups
+            self._check(response, about, Operation.DESCRIBE, name)
         else:
             request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=final)
             response = self._ask(broker_id, request, about)
@@ -335,7 +347,8 @@ class Source:
         listed = self._ask_any(request).config_resources if self._serves(request) else ()
         by_group = {}
         for result in self._configs(ConfigResourceType.GROUP, [resource.resource_name for resource in listed]):
-            check(result, f"the settings of group {result.resource_name!r} at the source")
+            about = f"the settings of group {result.resource_name!r} at the source"
+            self._check(result, about, Operation.DESCRIBE_CONFIGS, result.resource_name)
             by_group[result.resource_name] = {
                 entry.name: entry.value for entry in result.configs if entry.config_source == _GROUP_CONFIG
             }
@@ -440,8 +453,29 @@ class Source:
         if self._closed.is_set():
             self._disconnect(address)
         if hasattr(response, "error_code"):
-            check(response, about)
+            operation = Operation.DESCRIBE_CONFIGS if isinstance(request, _ABOUT_SETTINGS) else Operation.DESCRIBE
+            self._check(response, about, operation, getattr(request, "group_id", None))
         return response
+
+    def _check(self, result: Any, about: str, operation: Operation, name: str | None) -> None:
+        """Raises the error in a part of a response, which needed this operation on the resource `name`."""
+        if refusal := self._refusal(result, operation, name):
+            raise refusal
+        check(result, about)
+
+    def _refusal(self, result: Any, operation: Operation, name: str | None) -> KafkaError | None:
+        """Returns an error that names the missing right, if the result is a refusal. Kafka sends only its code."""
+        resource_type = REFUSED_RESOURCE.get(result.error_code)
+        if resource_type is None:
+            return None
+        text = refusal_text(self._user(), operation, resource_type, name)
+        return error_for(result.error_code, f"{text} at the source")
+
+    def _user(self) -> str:
+        """Returns the principal, if the settings name it. Only the source knows that of a token or a certificate."""
+        has_token = self._settings.properties.get("sasl.mechanism") == OAUTHBEARER
+        login = None if has_token else self._settings.login()
+        return "the user" if login is None else f"User:{login.user}"
 
     def _disconnect(self, address: BrokerAddress) -> None:
         with suppress(IndexError):
@@ -468,7 +502,6 @@ def _offsets_of(group: Any, topics: Collection[str], about: str) -> dict[TopicPa
 
     It leaves out the leader epochs: a consumer that finds one of another cluster gets no records.
     """
-    check(group, about)
     offsets = {}
     for name, partition in _by_partition(group.topics).items():
         if name.topic in topics:

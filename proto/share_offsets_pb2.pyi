@@ -205,9 +205,11 @@ class SharePartitionOffsets(_message.Message):
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
+    ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     error_code: _builtins.int
+    error_message: _builtins.str
     @_builtins.property
     def snapshot(self) -> Global___ShareSnapshot:
         """absent: the partition has had no leader since the group subscribed"""
@@ -224,10 +226,11 @@ class SharePartitionOffsets(_message.Message):
         error_code: _builtins.int = ...,
         snapshot: Global___ShareSnapshot | None = ...,
         progress: Global___ShareProgress | None = ...,
+        error_message: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress", "snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "partition", b"partition", "progress", b"progress", "snapshot", b"snapshot", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "error_message", b"error_message", "partition", b"partition", "progress", b"progress", "snapshot", b"snapshot", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -158,11 +158,11 @@ class ClusterLog:
             logger.warning("registry_topic_made_durable topic=%s", name)
             try:
                 await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])
-            except TopicAuthorizationFailedError:
+            except TopicAuthorizationFailedError as error:
                 raise UnusableTopicError(
                     f"The topic {name} is not flushed after each record, so a power failure could give one id to two "
-                    f"schemas, and the registry may not change that. Run `klamm topics alter {name} --config "
-                    "flush.messages=1`."
+                    f"schemas, and the registry may not change that: {error}. Run `klamm topics alter {name} "
+                    "--config flush.messages=1`."
                 ) from None
         return retention_ms
 

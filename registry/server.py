@@ -163,8 +163,8 @@ class RegistryServer:
                 with _making_long_lived_objects():
                     await self._store.start()
                 return
-            except ClusterAuthorizationFailedError:
-                raise KafkaConfigurationError(f"{_NO_DESCRIBE}; add it with `klamm acls add`") from None
+            except ClusterAuthorizationFailedError as error:
+                raise KafkaConfigurationError(f"{_NO_DESCRIBE} ({error}); add it with `klamm acls add`") from None
             except UnusableTopicError as error:
                 raise KafkaConfigurationError(str(error)) from None
             except (KafkaError, LogError) as error:

@@ -9,9 +9,10 @@ from typing import Any, Final
 import confluent_kafka as ck
 
 from ..client.structs import Headers
+from ..proto.access_control import Operation
 from ..proto.errors import KafkaError
 from .interfaces import Delivery
-from .kafka_source import klamm_error, klamm_errors
+from .kafka_source import klamm_error, klamm_errors, refusal_of
 
 _DEFAULTS: Final = {
     "enable.idempotence": True,
@@ -29,9 +30,12 @@ class _DeliveryReport:
 
     exception: KafkaError | None = None
 
-    def __call__(self, error: Any, _: Any) -> None:
+    def __init__(self, kafka: Mapping[str, Any]) -> None:
+        self._kafka = kafka
+
+    def __call__(self, error: Any, message: Any) -> None:
         if error is not None:
-            self.exception = klamm_error(error)
+            self.exception = refusal_of(error, self._kafka, Operation.WRITE, message.topic()) or klamm_error(error)
 
 
 class KafkaProducer(AbstractContextManager["KafkaProducer"]):
@@ -43,6 +47,7 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
             settings["transactional.id"] = transactional_id
             settings["transaction.timeout.ms"] = transaction_timeout_ms
         settings.update(kafka)
+        self._kafka = kafka
         with klamm_errors():
             self._producer: Any = ck.Producer(settings)
 
@@ -52,7 +57,7 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
     def send(
         self, topic: str, value: bytes | None, key: bytes | None, headers: Headers | None, *, timestamp_ms: int | None
     ) -> Delivery:
-        delivery = _DeliveryReport()
+        delivery = _DeliveryReport(self._kafka)
         try:
             self._producer.produce(
                 topic, value, key, on_delivery=delivery, timestamp=timestamp_ms or 0, headers=headers

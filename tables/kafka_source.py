@@ -17,7 +17,9 @@ from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[at
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
 from ..client.structs import EARLIEST, LATEST, Partition
+from ..proto.access_control import Operation, ResourceType
 from ..proto.errors import error_for
+from ..proto.refusals import refusal_text
 from .raw import from_lists
 
 _BATCH_RECORDS_MAX: Final = 20_000
@@ -51,6 +53,22 @@ def klamm_error(error: Any, where: str = "") -> errors.KafkaError:
         return error_for(error.code(), text)
     error_class = _LOCAL_ERRORS.get(error.code(), errors.KafkaError)
     return error_class(text)
+
+
+def refusal_of(
+    error: Any, kafka: Mapping[str, Any], operation: Operation, topic: str | None
+) -> errors.KafkaError | None:
+    """Returns an error that names the missing right, if `error` is a refusal. Kafka sends only its code.
+
+    :param kafka: the client's settings
+    :param operation: what the client has tried to do with the topic, or with its group
+    """
+    user = f"User:{kafka['sasl.username']}" if "sasl.username" in kafka else "the user"
+    if error.code() == ck.KafkaError.GROUP_AUTHORIZATION_FAILED:
+        return error_for(error.code(), refusal_text(user, operation, ResourceType.GROUP, kafka["group.id"]))
+    if error.code() == ck.KafkaError.TOPIC_AUTHORIZATION_FAILED and topic:
+        return error_for(error.code(), refusal_text(user, operation, ResourceType.TOPIC, topic))
+    return None
 
 
 @contextmanager
@@ -201,7 +219,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             elif error.code() == ck.KafkaError._PARTITION_EOF:
                 reached[message.topic(), message.partition()] = message.offset()
             elif not self._is_harmless(error):
-                raise klamm_error(error, f"{message.topic()}-{message.partition()}: " if message.topic() else "")
+                where = f"{message.topic()}-{message.partition()}: " if message.topic() else ""
+                raise refusal_of(error, self._settings, Operation.READ, message.topic()) or klamm_error(error, where)
         self._positions |= {TopicPartition(*partition): offset for partition, offset in reached.items()}
         self._must_assign = False
         return records
@@ -242,7 +261,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def partitions_for_topic(self, topic: str) -> set[int] | None:
         metadata = self._consumer.list_topics(topic, self._timeout_s).topics[topic]
         if metadata.error is not None and metadata.error.code() != ck.KafkaError.UNKNOWN_TOPIC_OR_PART:
-            raise klamm_error(metadata.error, f"topic {topic!r}: ")
+            refusal = refusal_of(metadata.error, self._settings, Operation.READ, topic)
+            raise refusal or klamm_error(metadata.error, f"topic {topic!r}: ")
         return set(metadata.partitions) or None
 
     @klamm_errors()
@@ -253,7 +273,7 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def topic_id(self, topic: str) -> str:
         admin = AdminClient(self._settings)
         futures = admin.describe_topics(ck.TopicCollection([topic]))
-        topic_id = futures[topic].result().topic_id
+        topic_id = self._result(futures[topic], Operation.DESCRIBE, topic).topic_id
         # As in Java, both halves are signed.
         high = topic_id.get_most_significant_bits() % 2**64
         low = topic_id.get_least_significant_bits() % 2**64
@@ -263,7 +283,15 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def is_compacted(self, topic: str) -> bool:
         admin = AdminClient(self._settings)
         (future,) = admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, topic)]).values()
-        return "compact" in future.result()["cleanup.policy"].value
+        return "compact" in self._result(future, Operation.DESCRIBE_CONFIGS, topic)["cleanup.policy"].value
+
+    def _result(self, future: Any, operation: Operation, topic: str) -> Any:
+        """Returns the result of an admin call that needs this operation on the topic."""
+        try:
+            return future.result()
+        except ck.KafkaException as failure:
+            error = failure.args[0]
+            raise refusal_of(error, self._settings, operation, topic) or klamm_error(error) from None
 
 
 def _with_offsets(offsets: Mapping[TopicPartition, int]) -> list[Any]:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
 from ...cluster.security.audit_trail import log_change
 from ...cluster.security.settings_access import AUTHORIZATION_FAILED, settings_resource
 from ...proto.errors import ErrorCode
+from ...proto.refusals import refusal_text
 from ..security.authorizer import Authorizer
 from ..security.identity import ClientIdentity
+from .denials import Denial, Denials
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +21,7 @@ class Client:
 
     identity: ClientIdentity
     authorizer: Authorizer
+    denials: Denials | None = field(default=None, compare=False)  # None: nobody will explain them
 
     @property
     def is_free(self) -> bool:
@@ -29,7 +32,21 @@ class Client:
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
         """Returns True if the client may do this; see `Authorizer.allows`."""
-        return self.authorizer.allows(self.identity, operation, resource_type, name, audited=audited)
+        allowed = self.authorizer.allows(self.identity, operation, resource_type, name, audited=audited)
+        if audited and not allowed:
+            self.note_denial(operation, resource_type, name)
+        return allowed
+
+    def note_denial(self, operation: Operation, resource_type: ResourceType, name: str) -> None:
+        """Remembers a missing right for the response."""
+        if self.denials is not None:
+            # Only topics can be reached without their names: by an id, or as the topics of a group.
+            is_hidden = resource_type is ResourceType.TOPIC and not _SeesTopic(self)(name)
+            self.denials.add(Denial(self.identity.principal, operation, resource_type, name, is_hidden))
+
+    def needs(self, operation: Operation, resource_type: ResourceType, name: str) -> str:
+        """Returns the text of a refusal. The client must have sent the name itself."""
+        return refusal_text(self.identity.principal, operation, resource_type, name)
 
     def log_change(self, kind: str, **fields: object) -> None:
         """Adds a change to the audit trail that this broker makes without the controllers."""

@@ -19,6 +19,7 @@ from ...proto import command_pb2
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import ENTRIES_PER_COMMAND_MAX, TopicId
+from ...proto.refusals import REFUSED_RESOURCE
 from ..membership.commands import AdminCommands
 from ..security.client_quotas import NAME_LENGTH_MAX
 from .client import Client
@@ -110,7 +111,9 @@ class ClientCommands:
         missing = missing_right(command, self._commands.image(), self._client.authorizer.authorization)
         if missing is None:
             return None
-        self._client.authorizer.log_denial(missing.question)
+        question = missing.question
+        self._client.authorizer.log_denial(question)
+        self._client.note_denial(question.operation, question.resource_type, question.name)
         return CommandResponse(error_code=missing.error, error_message=missing.message)
 
     def _sign(self, command: Command) -> None:
@@ -130,6 +133,8 @@ class ClientCommands:
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=mistake)
         response = await self._commands.submit(command, timeout_ms)
         self._on_throttle(response.throttle_time_ms)
+        if response.error_code in REFUSED_RESOURCE:  # the controllers do not say which right is missing
+            return self.refusal(command) or response
         if not command.create_topics.validate_only:
             self._watch.created(command.create_topics.topics, response.create_topics.topics)
         return response
@@ -187,7 +192,8 @@ class ClientCommands:
             if not self._client.may(right.operation, right.resource_type, right.name):
                 outcome = _refused_configs(entry)
                 outcome.error_code = AUTHORIZATION_FAILED[right.resource_type]
-                outcome.error_message = right.refusal
+                needs = self._client.needs(right.operation, right.resource_type, right.name)
+                outcome.error_message = f"{needs}. {right.refusal}"
                 return outcome
         return None
 

@@ -160,7 +160,7 @@ class ClientTransactions:
         """
         may = self._client.may
         cluster = ResourceType.CLUSTER
-        if may(Operation.ALTER, cluster, audited=False) or may(Operation.CLUSTER_ACTION, cluster):
+        if may(Operation.CLUSTER_ACTION, cluster, audited=False) or may(Operation.ALTER, cluster):
             return await self._writer.write(transactions)
         return [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] * sum(
             len(transaction.partitions) for transaction in transactions

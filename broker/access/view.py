@@ -17,6 +17,7 @@ from .client import Client
 from .client_warnings import ClientWarnings
 from .client_watch import ClientWatch
 from .commands import ClientCommands
+from .denials import Denials
 from .groups import ClientGroups
 from .partitions import ClientPartitions
 from .share_offsets import ClientShareOffsets
@@ -75,6 +76,7 @@ class ClientView:
     called: str = field(init=False, default="")  # the name that the client has given itself: `client.id`
     software: str = field(init=False, default="")  # the name and version of its library, if it has sent them
     throttle_ms: int = field(init=False, default=0)  # how long the controllers want it to pause
+    denials: Denials | None = field(init=False, default=None)  # collects the rights that a gRPC call has lacked
     _partitions: ClientPartitions | None = field(init=False, default=None, repr=False, compare=False)
 
     def take_throttle_ms(self) -> int:
@@ -85,7 +87,7 @@ class ClientView:
     @property
     def rights(self) -> Client:
         """What the client may do. Callers ask it only where no part below does."""
-        return Client(self.client, self.broker.authorizer)
+        return Client(self.client, self.broker.authorizer, self.denials)
 
     @property
     def watch(self) -> ClientWatch:
@@ -97,7 +99,7 @@ class ClientView:
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
         """Returns True if the client may do this; see `Authorizer.allows`."""
-        return self.broker.authorizer.allows(self.client, operation, resource_type, name, audited=audited)
+        return self.rights.may(operation, resource_type, name, audited=audited)
 
     def entries_max(self) -> int:
         """Returns how many entries a request of this client may have.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_names import topic_name_error
 from ...proto.errors import InvalidTopicError, TopicAuthorizationFailedError
 from ..access.view import ClientView
@@ -27,7 +28,7 @@ class Caller:
         """
         check_topic_name(topic)
         if not self.view.partitions.may_read(topic):
-            raise TopicAuthorizationFailedError(f"{self.view.client.principal} needs Read on the topic {topic}")
+            raise TopicAuthorizationFailedError(self.view.rights.needs(Operation.READ, ResourceType.TOPIC, topic))
 
     async def before_fetch(self, max_bytes: int) -> int:
         """Waits while the client is beyond its quota. Returns how much of `max_bytes` to ask for."""

@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from typing import Any, Final, NamedTuple
 
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.security.acls import Operation
+from ...cluster.security.acls import Operation, ResourceType
 from ...proto.errors import (
     GroupAuthorizationFailedError,
     InvalidGroupIdError,
@@ -239,7 +239,7 @@ class JobStream:
         if generation == self._allowed_in:
             return
         if view.rights.group_error(Operation.READ, self.group_id):
-            raise GroupAuthorizationFailedError(f"{view.client.principal} needs Read on the group {self.group_id}")
+            raise GroupAuthorizationFailedError(view.rights.needs(Operation.READ, ResourceType.GROUP, self.group_id))
         for topic in self._topics:
             self.caller.check_readable(topic)
         self._allowed_in = generation

@@ -10,6 +10,7 @@ from typing import Final
 
 from ...cluster.image import TopicImage
 from ...cluster.process.time_slice import TimeSlice
+from ...cluster.security.acls import Operation, ResourceType
 from ...proto.errors import (
     ErrorCode,
     InvalidRequestError,
@@ -48,7 +49,9 @@ def check_publish(caller: Caller, request: PublishRequest) -> None:
     check_topic_name(request.topic)
     refusal = caller.view.partitions.produce_error(request.topic, None)
     if refusal is not None and refusal.error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-        raise TopicAuthorizationFailedError(f"{caller.view.client.principal} needs Write on the topic {request.topic}")
+        raise TopicAuthorizationFailedError(
+            caller.view.rights.needs(Operation.WRITE, ResourceType.TOPIC, request.topic)
+        )
     if refusal is not None:
         raise error_for(refusal.error, refusal.message)
     if not 0 < len(request.records) <= RECORDS_MAX:
@@ -76,7 +79,8 @@ class Publication:
         """
         name = self._request.topic
         if name not in self._forwarder.image().topics and await self._caller.view.commands.create_missing([name]):
-            raise TopicAuthorizationFailedError(f"there is no topic {name}, and creating it needs the right Create")
+            needs = self._caller.view.rights.needs(Operation.CREATE, ResourceType.TOPIC, name)
+            raise TopicAuthorizationFailedError(f"{needs}, which does not exist")
         topic = await self._forwarder.find_topic(name)
         check_publish(self._caller, self._request)  # again, because a new topic may turn out to be an inbox or a ladder
         partitions = iter((await self._assign(topic)).items())

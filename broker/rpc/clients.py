@@ -29,6 +29,7 @@ from ..transactions.marker_writer import MarkerWriter
 from .errors import Context
 from .logins import GrpcLogins
 from .peer import client_host, client_id, client_software, peer_address
+from .refusals import DENIALS_OF_CALL
 
 CALLERS_MAX: Final = 10_000
 """The caller that has been silent for longest makes room. It is listed again after its next call."""
@@ -70,6 +71,7 @@ class ServedParts:
         client = ClientView(self, identity)
         client.called = client_id(context)
         client.software = SDK_SOFTWARE
+        client.denials = DENIALS_OF_CALL.get()
         self.callers.saw(context, client.called, identity.principal, self.listener)
         return client
 

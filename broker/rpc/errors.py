@@ -10,12 +10,15 @@ import grpc
 from ...proto.access_control import Operation
 from ...proto.errors import ERROR_CODE_KEY, ERROR_TABLE, ErrorCode, KafkaError
 from ...transport.ended_calls import Context, end_call
+from .refusals import DENIALS_OF_CALL
 
 __all__ = ["Context", "abort", "abort_with", "abort_without", "check_count", "ending_with"]
 
 
 async def abort(context: Context, code: ErrorCode, message: str = "") -> NoReturn:
-    """Ends the call with the gRPC status of `code`."""
+    """Ends the call with the gRPC status of `code`. A refusal names the right that the client has lacked."""
+    if denials := DENIALS_OF_CALL.get():
+        message = denials.explain(code, message)
     await end_call(context, *ending_with(code, message))
 
 

@@ -86,9 +86,10 @@ class ReplicaCalls(AdminCalls):
     async def _allowed(
         self, context: Context, reference: broker_pb2.SetAsideReference, operation: Operation
     ) -> TopicPartition:
-        if not self._parts.seen_by(context).allows(operation, ResourceType.TOPIC, reference.topic):
+        client = self._parts.seen_by(context)
+        if not client.allows(operation, ResourceType.TOPIC, reference.topic):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            await abort(context, error, f"{error.message}; that takes {operation.label} on the topic")
+            await abort(context, error, client.rights.needs(operation, ResourceType.TOPIC, reference.topic))
         return TopicPartition(reference.topic, reference.partition)
 
     async def DeleteRecords(self, request: DeleteRecordsRequest, context: Context) -> DeleteRecordsResponse:
@@ -117,7 +118,8 @@ class ReplicaCalls(AdminCalls):
         """
         client = self._parts.seen_by(context)
         if not client.allows(Operation.READ, ResourceType.TOPIC, request.topic):
-            return DigestReplicaResponse(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+            message = client.rights.needs(Operation.READ, ResourceType.TOPIC, request.topic)
+            return DigestReplicaResponse(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, error_message=message)
         throttle = client.throttle
         if throttle is not None:
             await throttle.before_fetch(context.peer(), READ_BYTES_MAX)
@@ -131,7 +133,7 @@ class ReplicaCalls(AdminCalls):
         client = self._parts.seen_by(context)
         if not client.allows(Operation.DELETE, ResourceType.TOPIC, request.topic):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            await abort(context, error, f"{error.message}; that takes {Operation.DELETE.label} on the topic")
+            await abort(context, error, client.rights.needs(Operation.DELETE, ResourceType.TOPIC, request.topic))
         partitions = self._parts.replica_manager.partitions
         leading = partitions.leading(request.topic, None, request.partition, None)
         if isinstance(leading, ErrorCode):

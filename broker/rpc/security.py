@@ -81,7 +81,8 @@ class SecurityCalls(AdminCalls):
         client = self._parts.seen_by(context).client
         authorizer = self._parts.authorizer
         if not authorizer.may_export_credentials(client):
-            await abort(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only super users (super.users) may read them")
+            message = f"{client.principal} may not export passwords: only super users (super.users) may read them"
+            await abort(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, message)
         logins = self._parts.logins
         if not (logins is not None and logins.security.tls is not None) and not _is_on_this_machine(client.host):
             await abort(context, ErrorCode.INVALID_REQUEST, "others could read them on the network; connect with TLS")

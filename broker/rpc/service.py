@@ -14,8 +14,9 @@ from functools import cached_property, partial
 from typing import Final
 
 from ...cluster.process.time_slice import TimeSlice
-from ...cluster.security.acls import Operation
+from ...cluster.security.acls import Operation, ResourceType
 from ...proto import broker_pb2, broker_pb2_grpc
+from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (
     GRPC_MESSAGE_BYTES_MAX,
@@ -28,6 +29,7 @@ from ...proto.identifiers import (
 )
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings
+from ..access.denials import DENIALS_MAX
 from ..access.partitions import ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
@@ -97,6 +99,18 @@ def _takes(partitions: ClientPartitions, request: broker_pb2.ProduceRequest, siz
 
 def _transaction_of(request: broker_pb2.ProduceRequest) -> ProducerTransaction | None:
     return ProducerTransaction(request.transactional_id) if request.transactional_id else None
+
+
+def _produce_error_text(client: ClientView, error: ErrorCode, topic: str, transactional_id: str) -> str:
+    """Returns the message of an error, which names the missing right if it is a refusal."""
+    if error is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+        return client.rights.needs(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id)
+    if error is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        return error.message
+    # An inbox takes the right on its topic. Going by the name does not reveal whether either exists.
+    target = topic.removesuffix(INBOX_SUFFIX)
+    may_write_target = client.allows(Operation.WRITE, ResourceType.TOPIC, target, audited=False)
+    return client.rights.needs(Operation.WRITE, ResourceType.TOPIC, topic if may_write_target else target)
 
 
 def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
@@ -325,13 +339,16 @@ class BrokerService(
     ) -> broker_pb2.ProduceResponse:
         response = broker_pb2.ProduceResponse(request_id=request.request_id)
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
+            message = outcome.message
             if outcome.error:
                 client.watch.produced(partition.topic, outcome)
+                if message == outcome.error.message and len(response.partitions) < DENIALS_MAX:
+                    message = _produce_error_text(client, outcome.error, partition.topic, request.transactional_id)
             response.partitions.add(
                 topic=partition.topic,
                 partition=partition.partition,
                 error_code=outcome.error,
-                error_message=outcome.message,
+                error_message=message,
                 base_offset=NONE_ID if outcome.base_offset is None else outcome.base_offset,
                 log_append_time_ms=NONE_ID if outcome.log_append_time_ms is None else outcome.log_append_time_ms,
                 log_start_offset=NONE_ID if outcome.log_start_offset is None else outcome.log_start_offset,

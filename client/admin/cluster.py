@@ -183,7 +183,7 @@ class AsyncAdmin(
         for topic in sorted(response.topics, key=lambda entry: entry.name):
             code = ErrorCode.of(topic.error_code)
             if code is not ErrorCode.NONE:
-                raise error_for(code, f"topic {topic.name!r}: {code.message}")
+                raise error_for(code, f"topic {topic.name!r}: {topic.error_message or code.message}")
             partitions = sorted(topic.partitions, key=lambda entry: entry.partition)
             infos = tuple(partition_info(topic.name, entry) for entry in partitions)
             delays_for = UUID(topic.delays_for) if topic.delays_for else None

@@ -167,7 +167,7 @@ class AsyncGroupAdmin:
 
         async def delete(client: CoordinatorClient) -> None:
             response: pb.OffsetDeleteResponse = await client.call("OffsetDelete", request)
-            raise_for(response.error_code, "", f"group {group_id!r}")
+            raise_for(response.error_code, response.error_message, f"group {group_id!r}")
             _raise_partition_errors(response.partitions)
 
         await self._with_coordinator(group_id, "deletion of offsets", delete)
@@ -194,7 +194,7 @@ class AsyncGroupAdmin:
 
         async def leave(client: CoordinatorClient) -> None:
             response: pb.LeaveGroupResponse = await client.call("LeaveGroup", request, _REMOVAL_TIMEOUT_MS)
-            raise_for(response.error_code, "", f"group {group_id!r}")
+            raise_for(response.error_code, response.error_message, f"group {group_id!r}")
             for member in response.members:
                 raise_for(member.error_code, "", f"member {member.group_instance_id or member.member_id!r}")
 
@@ -326,7 +326,7 @@ def _references(partitions: Iterable[Partition]) -> list[cmd.TopicPartitionRefer
 
 def _raise_partition_errors(partitions: Iterable[pb.CommittedPartition]) -> None:
     for entry in partitions:
-        raise_for(entry.error_code, "", f"{entry.topic}-{entry.partition}")
+        raise_for(entry.error_code, entry.error_message, f"{entry.topic}-{entry.partition}")
 
 
 def raise_for(error_code: int, message: str, what: str) -> None:

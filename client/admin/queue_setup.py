@@ -135,11 +135,11 @@ async def _ensure(
     try:
         entries = (await admin.describe_configs([group]))[group]
         begun = await _topics_of(admin, name)
-    except GroupAuthorizationFailedError:
+    except GroupAuthorizationFailedError as error:
         if not all([await find_topic(admin, topic) for topic in topics or [name]]):
             raise
         if given:
-            logger.warning("queue_settings_not_checked queue=%r: the user may not see the group's settings", name)
+            logger.warning("queue_settings_not_checked queue=%r: %s", name, error)
         return
     named_topics = topics
     topics = topics or sorted(begun) or [name]
@@ -179,8 +179,8 @@ async def _ensure(
     for topic in topics if delays else ():
         try:
             await admin.ensure_delays(topic)
-        except TopicAuthorizationFailedError:  # the queue works without, and a send with a delay says what to do
-            logger.warning("delays_not_set_up topic=%r: the user may not create its inbox and its ladder", topic)
+        except TopicAuthorizationFailedError as error:  # the queue works without delays
+            logger.warning("delays_not_set_up topic=%r: %s", topic, error)
 
 
 async def _list_topics(admin: AsyncQueueAdmin, name: str, listed: str, topics: list[str], begun: set[str]) -> None:

@@ -154,6 +154,7 @@ async def _ask_leaders(
     """Adds the new first offsets to `starts`, and returns why other partitions must be tried again."""
     requests: dict[int, DeleteRecordsRequest] = {}
     for name, offset in pending.items():
+        cluster.cache.check_allowed(name.topic)
         if (leader := cluster.cache.leader_of(name)) is not None:
             request = requests.setdefault(leader.broker_id, DeleteRecordsRequest(timeout_ms=wait_ms))
             request.partitions.add(topic=name.topic, partition=name.partition, before_offset=offset)
@@ -179,7 +180,7 @@ def _take_response(response: DeleteRecordsResponse, starts: dict[TopicPartition,
         if code is ErrorCode.NONE:
             starts[name] = entry.low_watermark
             continue
-        reasons[name] = REASONS.get(code, code.message)
+        reasons[name] = entry.error_message or REASONS.get(code, code.message)
         if not code.retriable:
             raise error_for(code, f"{name}: {reasons[name]}")
     return reasons

@@ -152,7 +152,7 @@ async def _describe(
     )
     raise_for(response.error_code, response.error_message, f"group {client.name!r}")
     for entry in response.partitions:
-        raise_for(entry.error_code, "", f"{entry.topic}-{entry.partition}")
+        raise_for(entry.error_code, entry.error_message, f"{entry.topic}-{entry.partition}")
     return {TopicPartition(entry.topic, entry.partition): entry for entry in response.partitions}
 
 

@@ -127,7 +127,7 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
                 leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS, grows=True
             )
             [described] = response.partitions
-            _raise(described.error_code, "", str(topic_partition))
+            _raise(described.error_code, described.error_message, str(topic_partition))
             return [_producer(entry) for entry in described.producers]
 
         return {partition: await self._with_leader(partition, ask) for partition in wanted}
@@ -238,7 +238,7 @@ async def _describe(client: CoordinatorClient, name: str) -> TransactionDescript
         "DescribeTransactions", pb.DescribeTransactionsRequest(transactional_ids=[name])
     )
     [entry] = response.transactions
-    _raise(entry.error_code, "", f"transactional id {name!r}")
+    _raise(entry.error_code, entry.error_message, f"transactional id {name!r}")
     return TransactionDescription(
         entry.transactional_id,
         entry.state,

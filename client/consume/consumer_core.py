@@ -390,7 +390,7 @@ class ConsumerCore:
         code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
         if self.cluster.cache.topic_errors.get(topic) is not code:
             return None
-        return error_for(code, f"topic {topic!r}: {code.message}")
+        return error_for(code, f"topic {topic!r}: {self.cluster.cache.error_message(topic)}")
 
     def _warn_of_missing_topics(self) -> None:
         """Logs a warning for each missing topic, because a mistyped name would otherwise look like an empty topic."""

@@ -96,6 +96,9 @@ async def ask_for_offsets(
                 reason = _take_responses(cluster, outcome.partitions, pending, on_response) or reason
         if pending:
             await _before_retry(cluster, pending, min(backoff.next_ms(), max(1.0, remaining_ms)))
+            if not any(map(cluster.cache.leader_of, pending)):  # the other partitions get their answers first
+                for topic_partition in pending:
+                    cluster.cache.check_allowed(topic_partition.topic)
 
 
 async def _ask(

@@ -30,6 +30,7 @@ async def with_leader(
             except KafkaError as error:
                 failure = error
         else:
+            cluster.cache.check_allowed(partition.topic)
             missing = cluster.cache.topic(partition.topic) is None
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if missing else ErrorCode.LEADER_NOT_AVAILABLE
             failure = error_for(code, f"{partition}: {code.message}")

@@ -22,7 +22,7 @@ from ...proto.broker_pb2 import (
     PartitionDescription,
     TopicDescription,
 )
-from ...proto.errors import ErrorCode
+from ...proto.errors import ErrorCode, TopicAuthorizationFailedError
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, BucketInfo, PartitionInfo, TopicInfo
 
@@ -55,6 +55,7 @@ class MetadataCache:
         self.version = 0  # grows with each change
         self._topics: dict[str, _Topic] = {}
         self.topic_errors: dict[str, ErrorCode] = {}  # errors in the last response, by topic
+        self._error_messages: dict[str, str] = {}  # for those of them that the broker has explained
 
     def leader_of(self, topic_partition: TopicPartition) -> Leader | None:
         """Returns the leader of a partition, or None if it has none or is unknown."""
@@ -115,10 +116,24 @@ class MetadataCache:
             topics = {name: topic for name, topic in topics.items() if name in errors}
             self.topic_errors = {}
         self.topic_errors = {name: error for name, error in (self.topic_errors | errors).items() if error}
+        messages = self._error_messages | {topic.name: topic.error_message for topic in response.topics}
+        self._error_messages = {name: messages.get(name, "") for name in self.topic_errors}
         self._topics = topics
         changed = before != (self.brokers, topics, self.topic_errors)
         self.version += changed
         return changed
+
+    def error_message(self, topic: str) -> str:
+        """Returns the text for a topic in `topic_errors`."""
+        return self._error_messages.get(topic) or self.topic_errors[topic].message
+
+    def check_allowed(self, topic: str) -> None:
+        """Checks that the topic is not hidden from this user, which would otherwise look as if it did not exist.
+
+        :raises TopicAuthorizationFailedError: the brokers have refused to describe it
+        """
+        if self.topic_errors.get(topic) is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise TopicAuthorizationFailedError(f"topic {topic!r}: {self.error_message(topic)}")
 
     def forget_errors(self, *, but_of: Container[str]) -> None:
         """Removes the errors of topics that are no longer needed."""

@@ -54,15 +54,17 @@ async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> N
     """Looks it up without creating it.
 
     :raises InvalidTopicError: there is none
+    :raises TopicAuthorizationFailedError: the user may not see its topic
     :raises KafkaTimeoutError: no broker has answered in time
     """
+    topic = inbox.removesuffix(INBOX_SUFFIX)
     looks = 0
     reason = "no broker has answered yet"
     try:
         async with asyncio.timeout(max(1.0, timeout_ms) / 1000):
             while looks < _LOOKS:
                 try:
-                    await cluster.refresh((inbox,))
+                    await cluster.refresh((inbox, topic))
                     looks += 1
                 except KafkaError as error:
                     if isinstance(error, NEVER_CONNECTED) or not error.retriable:
@@ -74,5 +76,5 @@ async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> N
     except TimeoutError:
         if not looks:
             raise KafkaTimeoutError(f"no metadata for topic {inbox!r} within {timeout_ms:g} ms: {reason}") from None
-    topic = inbox.removesuffix(INBOX_SUFFIX)
+    cluster.cache.check_allowed(topic)
     raise InvalidTopicError(f"topic {topic!r} is not set up for delays, or you may not use it. {setup_advice(topic)}")

@@ -393,7 +393,7 @@ class ProducerCore:
             if code is not ErrorCode.NONE:
                 reason = code.message
                 if not code.retriable:
-                    raise error_for(code, f"topic {topic!r}: {code.message}")
+                    raise error_for(code, f"topic {topic!r}: {self.cluster.cache.error_message(topic)}")
             remaining_ms = deadline_ms - self.cluster.clock.monotonic_ms()
             if remaining_ms <= 0:
                 raise KafkaTimeoutError(

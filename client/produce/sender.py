@@ -16,6 +16,7 @@ from typing import Final
 from uuid import UUID
 
 from ...proto.broker_pb2 import PartitionProduceRequest, PartitionProduceResponse, ProduceRequest
+from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NetworkError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX
 from ...proto.records import codec as record_codec
@@ -551,6 +552,10 @@ class Sender:
         with self._accumulator.lock, self._accumulator.busy:
             for queue in list(self._accumulator.active.values()):
                 if queue.needs_producer_id:
+                    failure = error
+                    if error.error_code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:  # the broker cannot know the topic
+                        topic = queue.topic_partition.topic.removesuffix(INBOX_SUFFIX)
+                        failure = error_for(error.error_code, f"{topic}: {error}")
                     for batch in list(queue.waiting):
-                        self._fail(queue, batch, error)
+                        self._fail(queue, batch, failure)
         self._deliver()

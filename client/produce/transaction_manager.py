@@ -416,7 +416,7 @@ class TransactionManager:
             code = ErrorCode.of(entry.error_code)
             if code is not ErrorCode.NONE:
                 what = f"the offset of {entry.topic}-{entry.partition} for group {request.group_id!r}"
-                error = error_for(code, f"{what} was refused: {code.message}")
+                error = error_for(code, f"{what} was refused: {entry.error_message or code.message}")
                 if not code.retriable:
                     raise error
                 retriable = error

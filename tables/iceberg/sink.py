@@ -25,6 +25,7 @@ from pyiceberg.catalog import Catalog
 from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
 from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
+from ...proto.refusals import REFUSED_RESOURCE
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ..connection import Connection, ConnectionArguments
@@ -380,7 +381,8 @@ class Sink(ConsumerRebalanceListener):
         try:
             self._source.commit(offsets)
         except KafkaError as error:
-            logger.info("The group's offsets, which only show the lag, were not updated: %s", error)
+            level = logging.WARNING if error.error_code in REFUSED_RESOURCE else logging.INFO
+            logger.log(level, "The group's offsets, which only show the lag, were not updated: %s", error)
 
     def _names(self, partitions: Iterable[int]) -> list[TopicPartition]:
         return [TopicPartition(self._topic, partition) for partition in partitions]

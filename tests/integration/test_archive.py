@@ -386,7 +386,9 @@ def test_users_log_in_with_their_old_passwords(source: str, tmp_path: Path) -> N
 def test_a_backup_without_some_rights_says_what_it_lacks(tmp_path: Path) -> None:
     with LocalCluster(brokers=1, controllers=1, combined=True, secure=True) as cluster:
         app, settings = cluster.client_settings("klamm"), cluster.client_settings("klamm", "admin")
-        with pytest.raises(ClusterAuthorizationFailedError, match=r"^not allowed .*needs the operations Describe and"):
+        with pytest.raises(
+            ClusterAuthorizationFailedError, match=r"^User:\S+ needs .*needs the operations Describe and"
+        ):
             asyncio.run(back_up(tmp_path, **app))
         assert not any(tmp_path.iterdir())
         with Admin(**settings) as admin, Producer(**settings) as producer:

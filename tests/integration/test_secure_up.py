@@ -47,7 +47,7 @@ def test_a_secure_cluster_from_the_command_line(folder: Path) -> None:
     assert status["healthy"] and [topic["topic"] for topic in status["topics"]] == ["orders"]
 
     refused = run(folder, "produce", "orders", code=1, answer="two\n", KLAMM_CLIENT_CONFIG=str(own))
-    assert "not allowed to use this topic" in refused
+    assert "User:app needs Describe on the topic orders" in refused
     [command] = re.findall(r"klamm (acls add .*)", shown)
     run(folder, *command.split())
     run(folder, "produce", "orders", answer="two\n", KLAMM_CLIENT_CONFIG=str(own))

@@ -393,13 +393,15 @@ class GroupMember:
         try:
             response: pb.HeartbeatResponse = await self._coordinator.call("Heartbeat", request)
             code = ErrorCode.of(response.error_code)
+            message = response.error_message
         except KafkaError as error:
             code = _code_of(error)
+            message = str(error)
         if code is not ErrorCode.NONE:
             logger.info("group_heartbeat_refused group=%s error=%s", self.group_id, code.name)
             self._coordinator.note(code)
         now_ms = self._clock.monotonic_ms()
-        self._act(self._machine.heartbeat_answered(instruction.generation_id, code, now_ms))
+        self._act(self._machine.heartbeat_answered(instruction.generation_id, code, now_ms, message))
 
     async def _leave(self, instruction: SendLeave, timeout_ms: float = _LEAVE_TIMEOUT_MS) -> None:
         """Tries to leave the group. If this fails, the coordinator removes the member after its session timeout."""

@@ -252,7 +252,7 @@ class MemberStateMachine:
             return self._retry_join(now_ms)
         return self._refused(error, message)
 
-    def heartbeat_answered(self, generation_id: int, error: ErrorCode, now_ms: int) -> Instructions:
+    def heartbeat_answered(self, generation_id: int, error: ErrorCode, now_ms: int, message: str = "") -> Instructions:
         """Handles the response to a heartbeat, or a retriable error."""
         sent_ms, self._heartbeat_sent_ms = self._heartbeat_sent_ms, None
         if generation_id != self.generation_id:
@@ -266,7 +266,7 @@ class MemberStateMachine:
             return []
         if error is ErrorCode.REBALANCE_IN_PROGRESS:
             return self._prepare("the group rebalances") if self.state is MemberState.STABLE else []
-        return self._refused(error, "")
+        return self._refused(error, message)
 
     def commit_refused(self, generation_id: int, error: ErrorCode) -> Instructions:
         """Handles a response to OffsetCommit which shows that the membership has changed.

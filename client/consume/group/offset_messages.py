@@ -87,12 +87,13 @@ def fetched_offsets(response: pb.OffsetFetchResponse) -> dict[TopicPartition, Of
     :raises KafkaError: the first error in it
     """
     if response.error_code:
-        raise error_for(response.error_code)
+        raise error_for(response.error_code, response.error_message)
     offsets = {}
     for entry in response.partitions:
         topic_partition = TopicPartition(entry.topic, entry.partition)
         if entry.error_code:
-            raise error_for(entry.error_code, f"{topic_partition}: {ErrorCode.of(entry.error_code).message}")
+            message = entry.error_message or ErrorCode.of(entry.error_code).message
+            raise error_for(entry.error_code, f"{topic_partition}: {message}")
         if entry.offset >= 0:
             epoch = entry.leader_epoch if entry.leader_epoch >= 0 else None
             offsets[topic_partition] = OffsetAndMetadata(entry.offset, entry.metadata, epoch)

@@ -281,7 +281,7 @@ class GroupOffsets:
             code = ErrorCode.of(partition.error_code)
             if code is ErrorCode.NONE:
                 continue
-            where = f"commit: {partition.topic}-{partition.partition}: {code.message}"
+            where = f"commit: {partition.topic}-{partition.partition}: {partition.error_message or code.message}"
             if code is ErrorCode.REBALANCE_IN_PROGRESS:
                 self._on_refused(member, code)
                 raise CommitDuringRebalanceError(where)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from ....proto.errors import GroupAuthorizationFailedError, KafkaError, KafkaTimeoutError
+from ....proto.errors import KafkaError, KafkaTimeoutError
 from ...admin import AsyncAdmin
 from ...structs import ConfigResource, ConfigResourceType
 from .archive import Manifest
@@ -30,10 +30,7 @@ async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]
     resources = await admin.list_config_resources([ConfigResourceType.GROUP])
     settings = {}
     for start in range(0, len(resources), _RESOURCES_A_REQUEST):
-        try:
-            described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])
-        except GroupAuthorizationFailedError as error:
-            raise GroupAuthorizationFailedError(f"{error}; that takes DescribeConfigs on the group") from None
+        described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])
         for resource, entries in described.items():
             settings[resource.name] = {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
     return {name: own for name, own in settings.items() if own}

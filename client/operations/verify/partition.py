@@ -182,9 +182,7 @@ class PartitionWalk:
             if first < end and not first < response.next_offset <= end:
                 raise KafkaError("its log has changed under the read")
         except TopicAuthorizationFailedError:
-            raise TopicAuthorizationFailedError(
-                f"to verify {request.topic!r}, you need the operation Read on it"
-            ) from None
+            raise
         except KafkaError as error:
             self._replicas.remove(broker)
             self.result.add(Finding("not_compared", (broker,), reason=str(error)))

@@ -22,6 +22,8 @@ from contract.access_by_request.row import (
     ALL_RIGHTS,
     ANSWERED,
     CLOSED,
+    DESCRIBE_TOPIC,
+    IDEMPOTENT_WRITE,
     LEFT_OUT,
     NO_LOGIN,
     NO_RIGHT,
@@ -45,6 +47,7 @@ from klamm.cluster.security.scram_credential import ScramCredential, ScramMechan
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import ErrorCode
+from klamm.proto.refusals import REFUSED_RESOURCE, refusal_text
 from klamm.transport.channels import client_channel, error_number
 from klamm.transport.login_metadata import LoginMessage
 
@@ -147,10 +150,11 @@ async def _outcome(
             if ended_while_writing(error):
                 continue  # the broker has refused the call, and gRPC has lost the status (its issue 36066)
             number = error_number(error)
+            _check_refusal(row, number, error.details() or "")
             return error.code().name if number is None else names_of({number})
     if response is grpc.aio.EOF:
         return CLOSED
-    errors = set(_errors_in(response))
+    errors = set(_errors_in(row, response))
     if errors:
         return names_of(errors)
     return LEFT_OUT if row.lists and row.name not in str(response) else ANSWERED
@@ -192,12 +196,27 @@ async def _call(channel: grpc.aio.Channel, method: MethodDescriptor, request: An
         call.cancel()
 
 
-def _errors_in(message: Message) -> Iterator[int]:
+def _check_refusal(row: Row, code: int | None, text: str) -> None:
+    """Checks that a refusal names the user, and one of the row's rights with its resource."""
+    if code not in REFUSED_RESOURCE:
+        return
+    assert "User:" in text, f"{row.name}: {text!r}"
+    checked_first = {"InitProducerId": [IDEMPOTENT_WRITE], "DescribeProducers": [DESCRIBE_TOPIC]}
+    expected = [
+        refusal_text("", right.operation, right.resource_type, name)
+        for right in (*row.rights, *checked_first.get(row.api, ()))
+        for name in (row.name, NOTHING.name)
+    ]
+    assert not row.rights or any(words in text for words in expected), f"{row.name}: {text!r}"
+
+
+def _errors_in(row: Row, message: Message) -> Iterator[int]:
     for field, value in message.ListFields():
         if field.name.endswith("error_code"):
+            _check_refusal(row, value, getattr(message, "error_message", ""))
             yield value
         elif isinstance(value, Message):
-            yield from _errors_in(value)
+            yield from _errors_in(row, value)
         elif field.message_type is not None and not field.message_type.GetOptions().map_entry:
             for each in value:
-                yield from _errors_in(each)
+                yield from _errors_in(row, each)
