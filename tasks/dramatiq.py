@@ -4,28 +4,35 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import dramatiq
 
 from ..client import Job, KafkaError, ShareConsumer
 from ..proto.delays import SUFFIXES
+from ..proto.errors import InvalidTopicError
+from ..proto.refusals import REFUSED_RESOURCE
 from .connection import Connection
+
+_CALLBACKS: Final = ("on_success", "on_failure", "on_retry_exhausted")
+"""The options of a message that name further actors."""
 
 
 class KlammBroker(dramatiq.Broker):
     """Keeps each queue of Dramatiq in a queue of Klamm. It connects on first use.
 
     :param middleware: all middleware. Default: Dramatiq's
+    :param strict_queues: reject messages that would run an actor of another queue, also as a callback or a next step
     :param arguments: `CommonArguments`, a `prefix` for the names of topics and groups, and `queue_options`, which are
         keywords for `Admin.ensure_queue`
     """
 
-    def __init__(self, *, middleware: list[Any] | None = None, **arguments: Any) -> None:
+    def __init__(self, *, middleware: list[Any] | None = None, strict_queues: bool = False, **arguments: Any) -> None:
         super().__init__(middleware)
         self._connection = Connection(**arguments)
+        self._strict_queues = strict_queues
         self._thread = threading.local()
 
     def declare_queue(self, queue_name: str) -> None:
@@ -46,7 +53,7 @@ class KlammBroker(dramatiq.Broker):
         try:
             self._connection.send(message.queue_name, message.encode(), delay=delay_s)
         except KafkaError as error:
-            self._thread.unsent = f"a retry or a further message could not be sent: {error}"
+            self._thread.unsent = error
             _raise(error)
         self.emit_after("enqueue", message, delay)
         return message
@@ -60,16 +67,34 @@ class KlammBroker(dramatiq.Broker):
             super().emit_after(signal, *args, **kwargs)
             return
         message = args[0]
-        self._thread.unsent = ""
+        self._thread.unsent = None
         super().emit_after(signal, *args, **kwargs)
         message.unsent = self._thread.unsent
 
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
         """Joins the queue's group. At most `prefetch` messages are without an outcome at a time."""
         try:
-            return _Consumer(self._connection.consumer(queue_name, concurrency=prefetch), queue_name, timeout)
+            jobs = self._connection.consumer(queue_name, concurrency=prefetch)
         except KafkaError as error:
             _raise(error)
+        return _Consumer(jobs, queue_name, timeout, self._may_run)
+
+    def _may_run(self, message: dramatiq.Message[Any]) -> bool:
+        """Returns False if queues are strict, and the message leads out of its queue.
+
+        Middleware sends callbacks and next steps with the worker's rights, so they count too.
+        """
+        if not self._strict_queues:
+            return True
+        options = message.options
+        try:
+            actor_names = [message.actor_name, *(options.get(option) for option in _CALLBACKS)]
+            next_messages = [options.get("pipe_target"), *(options.get("group_completion_callbacks") or ())]
+            queues = {self.actors[name].queue_name for name in actor_names if name in self.actors}
+            queues.update(fields["queue_name"] for fields in next_messages if fields is not None)
+        except (AttributeError, KeyError, TypeError):  # the writer chooses the types of all these values
+            return False
+        return queues <= {message.queue_name}
 
     def join(self, queue_name: str, *, timeout: int | None = None) -> None:
         """Waits until all messages are done, also delayed ones.
@@ -113,7 +138,7 @@ class _Message(dramatiq.MessageProxy):
         super().__init__(message)
         self._job = job
         self._held = held
-        self.unsent = ""
+        self.unsent: KafkaError | None = None
         """Why a retry or a further message could not be sent, if that has happened."""
         self.error: BaseException | None = None
         held.add(job)
@@ -134,10 +159,13 @@ class _Message(dramatiq.MessageProxy):
 
 
 class _Consumer(dramatiq.Consumer):
-    def __init__(self, jobs: ShareConsumer, queue_name: str, timeout_ms: int) -> None:
+    def __init__(
+        self, jobs: ShareConsumer, queue_name: str, timeout_ms: int, may_run: Callable[[dramatiq.Message[Any]], bool]
+    ) -> None:
         self._jobs: ShareConsumer | None = jobs
         self._queue_name = queue_name
         self._timeout_ms = timeout_ms
+        self._may_run = may_run
         self._held: set[Job] = set()
 
     def __next__(self) -> _Message | None:
@@ -153,13 +181,23 @@ class _Consumer(dramatiq.Consumer):
             return None
         if message.queue_name != self._queue_name:  # Dramatiq finds the consumer by this name
             message = message.copy(queue_name=self._queue_name)
+        if not self._may_run(message):
+            job.reject(f"strict_queues: its actor, a callback or its next step is not of the queue {self._queue_name}")
+            return None
         return _Message(message, job, self._held)
 
     def ack(self, message: Any) -> None:
-        if message.unsent:
-            message.let_go().release(message.unsent)
+        job = message.let_go()
+        error = message.unsent
+        if error is None:
+            job.accept()
+            return
+        reason = f"a retry or a further message could not be sent: {error}"
+        if error.error_code in REFUSED_RESOURCE or isinstance(error, InvalidTopicError):
+            # Only an operator can grant a right or set up delays. Until then, the actor would run beyond max_retries.
+            job.reject(reason)
         else:
-            message.let_go().accept()
+            job.release(reason)
 
     def nack(self, message: Any) -> None:
         error = message.error

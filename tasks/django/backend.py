@@ -22,14 +22,19 @@ _connections: Final[dict[str, Connection]] = {}
 
 
 class KlammBackend(BaseTaskBackend):
-    """Keeps each queue of Django in a queue of Klamm. Its `OPTIONS` are the arguments of `Connection`."""
+    """Keeps each queue of Django in a queue of Klamm.
+
+    Its `OPTIONS` are the arguments of `Connection`, and `strict_queues` (see `may_run`).
+    """
 
     supports_defer = True
     supports_async_task = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        self.connection = _connections.setdefault(repr(self.options), Connection(**self.options))
+        arguments = dict(self.options)
+        self._strict_queues = arguments.pop("strict_queues", False)
+        self.connection = _connections.setdefault(repr(arguments), Connection(**arguments))
 
     @property
     def supports_get_result(self) -> bool:
@@ -79,6 +84,13 @@ class KlammBackend(BaseTaskBackend):
                 task = _find_task(path).using(backend=self.alias, queue_name=queue, run_after=run_after, priority=0)
                 return self._new_result(task, key, args, kwargs, enqueued_at)
         raise ValueError("it must be an object with id (up to 64 characters), task, args and kwargs")
+
+    def may_run(self, task: Task) -> bool:
+        """Returns False if queues are strict, and a decoded task is declared for another queue or backend."""
+        if not self._strict_queues:
+            return True
+        declared = _find_task(task.module_path)
+        return bool(declared.queue_name == task.queue_name and declared.backend == self.alias)
 
     def _new_result(self, task: Task, key: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
         return TaskResult(

@@ -83,6 +83,9 @@ class Worker:
             except (ValueError, TypeError, RecursionError, InvalidTask) as error:
                 job.reject(f"not a task of Django: {error}")
                 raise
+            if not self._backend.may_run(result.task):
+                job.reject(f"strict_queues: {result.task.module_path} is not declared for the queue {queue}")
+                return None
             with suppress(NotImplementedError, TaskResultDoesNotExist):
                 result.refresh()
             if result.status != TaskResultStatus.SUCCESSFUL:  # otherwise only its acknowledgement was lost

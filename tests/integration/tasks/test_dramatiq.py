@@ -19,6 +19,7 @@ from dramatiq.results.backends import StubBackend
 from harness.free_ports import free_range
 from harness.sample_project import write_files
 from harness.samples import run_python, sample
+from harness.waiting import wait_for
 from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError
 from klamm.tasks.dramatiq import KlammBroker
 from klamm.testing import Kit
@@ -111,6 +112,37 @@ def test_a_message_whose_retry_cannot_be_sent_is_not_dropped(klamm: Kit, worker:
     queue.wait_drained()
     [letter] = queue.dead_letters()
     assert letter.delivery_count == 2 and "could not be sent" in letter.reason
+
+
+def test_strict_queues_reject_what_leads_to_another_queue(klamm: Kit) -> None:
+    broker = KlammBroker(strict_queues=True)
+    queue = klamm.queue("default")
+    seen: list[str] = []
+    note = dramatiq.actor(lambda text: seen.append(text), actor_name="note", broker=broker)
+    pay = dramatiq.actor(lambda text: seen.append(text), actor_name="pay", queue_name="payments", broker=broker)
+    payment = pay.message("forged").asdict()
+    detours = [
+        {"on_success": "pay"},
+        {"on_failure": "pay"},
+        {"on_retry_exhausted": "pay"},
+        {"pipe_target": payment},
+        {"group_completion_callbacks": [payment]},
+        {"pipe_target": 5},
+    ]
+    forged = [payment, *(note.message("forged").copy(options=options).asdict() for options in detours)]
+    klamm.topic("default").seed(forged)
+    next_step = note.message_with_options(args=("second",), pipe_ignore=True)
+    note.send_with_options(args=("first",), pipe_target=next_step.asdict())
+
+    worker = dramatiq.Worker(broker, queues={"default"}, worker_threads=1, worker_timeout=50)
+    worker.start()
+    try:
+        wait_for(lambda: "second" in seen)
+        queue.wait_drained()
+    finally:
+        worker.stop()
+    assert seen == ["first", "second"]
+    assert ["strict_queues" in letter.reason for letter in queue.dead_letters()] == [True] * len(forged)
 
 
 def test_flush_deletes_due_and_delayed_messages(klamm: Kit, broker: KlammBroker) -> None:

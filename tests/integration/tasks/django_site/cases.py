@@ -169,3 +169,14 @@ def test_mistakes_are_refused(settings):
         settings.TASKS = {"default": backend | mistake}
         with pytest.raises(CommandError, match=name):
             call_command("klamm_worker")
+
+
+def test_strict_queues_reject_a_task_of_another_queue(klamm, settings):
+    backend = {"BACKEND": "klamm.tasks.django.KlammBackend", "QUEUES": ["default", "urgent"]}
+    settings.TASKS = {"default": {**backend, "OPTIONS": {"strict_queues": True}}}
+    urgent = klamm.queue("urgent")
+    add.using(queue_name="urgent").enqueue(1, 1)
+    add.enqueue(2, 2)
+    assert [result.return_value for result in run_due_tasks()] == [4]
+    [reason] = reasons(urgent)
+    assert "strict_queues" in reason
