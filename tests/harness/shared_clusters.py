@@ -44,6 +44,21 @@ def secure_cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
+def new_secure_node() -> LocalCluster:
+    """Returns the smallest cluster with TLS, logins and rights."""
+    from klamm.testing import LocalCluster
+
+    settings = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
+    return LocalCluster(1, 1, combined=True, secure=True, spare=False, settings=settings)
+
+
+@pytest.fixture(scope="session")
+def secure_node() -> Iterator[LocalCluster]:
+    """The cluster for the tests of least rights, whose topics have the names that the access guide uses."""
+    with new_secure_node() as cluster:
+        yield cluster
+
+
 @pytest.fixture
 def clean_cluster(plain_cluster: LocalCluster) -> Iterator[LocalCluster]:
     """`plain_cluster`, whose topics, groups and settings are restored after the test."""

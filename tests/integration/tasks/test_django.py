@@ -17,10 +17,12 @@ from pathlib import Path
 import httpx
 import pytest
 from harness.free_ports import free_range
+from harness.least_rights import User, documented_rights
 from harness.repository import ROOT
 from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
-from klamm.testing import Kit, Program
+from klamm.client import Admin
+from klamm.testing import Kit, LocalCluster, Program
 from versions.run import UV, find_python
 
 pytestmark = pytest.mark.integration
@@ -92,6 +94,17 @@ assert RETURN_VALUE in {field.name for field in fields(TaskResult)}
 assert normalize_json({"pair": (1, 2)}) == {"pair": [1, 2]}
 """
     subprocess.run([site.python, "-c", program], cwd=site.folder, check=True)
+
+
+def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, site: Site) -> None:
+    sender = User(secure_node, site.folder, documented_rights("Enqueueing in Django"))
+    worker = User(secure_node, site.folder, documented_rights("A Django worker"))
+    with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
+        admin.ensure_queue("default", partitions=1, backoff_ms=0)
+    program = "from mails.tasks import send_invoice; send_invoice.enqueue('ann@example.org')"  # it fails twice
+    run_shell(f'{site.python} -m django shell -c "{program}"', site.folder, sender.environment)
+    output = run_shell(f"{site.python} -m django klamm_worker --burst", site.folder, worker.environment)
+    assert output.count("Subject: Invoice") == 1
 
 
 def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
