@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import typer
@@ -154,7 +156,7 @@ def set_up(
     each job 20 times, and copies its dead letters to the topic dlq.NAME.
     """
     settings = dict(parse_pairs(config or (), "--config")) | ({} if start is None else {START: start})
-    with connected_admin(bootstrap_servers) as admin:
+    with connected_admin(bootstrap_servers) as admin, _showing_warnings():
         admin.ensure_queue(
             queue,
             topics=topics or (),
@@ -177,6 +179,20 @@ def set_up(
         print_table(("setting", "value"), rows, title=f"queue {queue}")
 
 
+@contextmanager
+def _showing_warnings() -> Iterator[None]:
+    """Prints what `ensure_queue` has left out for lack of a right. Commands otherwise hide the SDK's log."""
+    logger = logging.getLogger("klamm.client.admin.queue_setup")
+    handler = logging.StreamHandler()
+    handler.setLevel(logging.WARNING)
+    handler.setFormatter(logging.Formatter("klamm: warning: %(message)s"))
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+
+
 def _require_delays(admin: Admin, queue: str, topics: list[str] | None) -> None:
     """Fails if the user may not set up delays. `ensure_queue` only logs that, because workers call it too."""
     for topic in topics or sorted({partition.topic for partition in admin.list_share_group_offsets(queue)}):
@@ -185,7 +201,8 @@ def _require_delays(admin: Admin, queue: str, topics: list[str] | None) -> None:
         except TopicAuthorizationFailedError as error:
             fail(
                 f"the queue is set up, but without delays: {error}. Delays need Write and DescribeConfigs on {topic}, "
-                f"and Create on {topic}{INBOX_SUFFIX} and {topic}{LADDER_SUFFIX}. Grant these, or pass --no-delays"
+                f"and Create and Describe on {topic}{INBOX_SUFFIX} and {topic}{LADDER_SUFFIX}. Grant these, or pass "
+                "--no-delays"
             )
 
 

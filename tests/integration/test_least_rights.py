@@ -94,11 +94,14 @@ def items(topic: str, **settings: Any) -> list[str]:
     return [row["item"] for row in pa.table(scan(topic, **settings)).to_pylist()]
 
 
-def test_setting_up_a_queue(admin: Admin, new_user: NewUser) -> None:
+def test_setting_up_a_queue(secure_node: LocalCluster, admin: Admin, new_user: NewUser) -> None:
     user = new_user("Setting up a queue", without="jobs.ladder")
     output = klamm_as(user, "queues setup jobs", exit_code=1)
-    assert f"User:{user.name} needs" in output and "Create on jobs.delayed and jobs.ladder" in output
+    assert f"User:{user.name} needs" in output and "Create and Describe on jobs.delayed and jobs.ladder" in output
     klamm_as(user, "queues setup jobs --no-delays")
+    secure_node.allow(user.name, "read", topic="orders")
+    output = klamm_as(user, "queues setup jobs --topic orders --no-delays")
+    assert f"User:{user.name} needs Write on the topic orders" in output
     admin.delete_consumer_groups(["jobs"])
     admin.delete_topics(["jobs", "dlq.jobs"])
 
