@@ -103,7 +103,8 @@ def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, si
         admin.ensure_queue("default", partitions=1, backoff_ms=0)
     program = "from mails.tasks import send_invoice; send_invoice.enqueue('ann@example.org')"  # it fails twice
     run_shell(f'{site.python} -m django shell -c "{program}"', site.folder, sender.environment)
-    output = run_shell(f"{site.python} -m django klamm_worker --burst", site.folder, worker.environment)
+    command = [site.python, "-m", "django", "klamm_worker", "--burst"]
+    output = subprocess.check_output(command, cwd=site.folder, env=os.environ | worker.environment, text=True)
     assert output.count("Subject: Invoice") == 1
 
 
