@@ -154,9 +154,11 @@ class BrokerComponents:
             forwarding=self._forwarding,
             network=self._config.network,
             clock=self._clock,
+            quotas=self.kafka_context.quotas,
             retention_check_interval_ms=self._config.retention_check_interval_ms,
             on_fatal=self._fail,
         )
+        self.metrics.budgets.append(self.tiering.downloads.memory)
         self.metrics.bucket_families = partial(bucket_families, self.tiering)
         for services in self.grpc_services.values():
             services.broker.describe_bucket = partial(

@@ -55,6 +55,31 @@ class ForwardedRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
+    class Requester(_message.Message):
+        """The client against whose memory and quota the leader counts downloads from the bucket."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        OWNER_FIELD_NUMBER: _builtins.int
+        USER_FIELD_NUMBER: _builtins.int
+        CLIENT_ID_FIELD_NUMBER: _builtins.int
+        owner: _builtins.str
+        user: _builtins.str
+        client_id: _builtins.str
+        def __init__(
+            self,
+            *,
+            owner: _builtins.str = ...,
+            user: _builtins.str = ...,
+            client_id: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "owner", b"owner", "user", b"user"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class OpenSession(_message.Message):
         """Opens a member's share session at a leader, or changes its partitions."""
 
@@ -175,6 +200,7 @@ class ForwardedRequest(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     MEASURE_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
+    REQUESTER_FIELD_NUMBER: _builtins.int
     IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the response has the same; 0: there is no response"""
@@ -224,6 +250,10 @@ class ForwardedRequest(_message.Message):
     def measure(self) -> Global___ForwardedPartition:
         """asks how many bytes wait in a partition of an inbox or a ladder"""
 
+    @_builtins.property
+    def requester(self) -> Global___ForwardedRequest.Requester:
+        """with read, wait and open_session"""
+
     def __init__(
         self,
         *,
@@ -245,11 +275,12 @@ class ForwardedRequest(_message.Message):
         round: _rounds_pb2.RoundRequest | None = ...,
         measure: Global___ForwardedPartition | None = ...,
         lost_take: _builtins.int = ...,
+        requester: Global___ForwardedRequest.Requester | None = ...,
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015

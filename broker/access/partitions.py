@@ -23,6 +23,7 @@ from ...proto.identifiers import (
     TopicPartition,
 )
 from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
+from ..bucket.downloading import Requester
 from ..delays.ladder import RETRY_FLAG
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ..replication.partition_request import (
@@ -75,13 +76,15 @@ class ClientPartitions:
         "_watch",
         "_writable",
         "owner",
+        "requester",
     )
 
-    def __init__(self, replicas: ReplicaManager, client: Client, watch: ClientWatch) -> None:
+    def __init__(self, replicas: ReplicaManager, client: Client, watch: ClientWatch, client_id: str) -> None:
         self._replicas = replicas
         self._client = client
         self._watch = watch
         self.owner = client.identity.owner
+        self.requester = Requester(self.owner, client.identity.user, client_id)
         self._unwatched = 0  # requests without acks=all that pass before the watch sees the next
         self._generation = 0  # of the authorizer, when it allowed everything below
         self._readable: set[str] = set()
@@ -221,14 +224,15 @@ class ClientPartitions:
                 if partition.topic not in self._readable and not self.may_read(partition.topic):
                     refused[place] = NOT_READABLE
         if not refused:
-            outcomes = self._replicas.reader.read(fetch, self.owner)
+            outcomes = self._replicas.reader.read(fetch, self.owner, self.requester)
             if fetch.beside_aborted:
                 self._watch.read_uncommitted(fetch.beside_aborted.pop())
             return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
         return with_refused(
-            self._replicas.reader.read(fetch.replace(partitions=readable, first=first), self.owner), refused
+            self._replicas.reader.read(fetch.replace(partitions=readable, first=first), self.owner, self.requester),
+            refused,
         )
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
@@ -268,6 +272,7 @@ class ClientPartitions:
             read_committed,
             committed_only=committed_only,
             leader_only=leader_only,
+            requester=self.requester,
         )
 
     async def epoch_end_offset(

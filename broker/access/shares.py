@@ -70,6 +70,7 @@ class ClientShares:
         self, member: ShareMember, partitions: Collection[TopicIdPartition], limits: FetchLimits
     ) -> list[Acquisition]:
         """Acquires records of the partitions that the client may read; see `ShareMember.acquire_from`."""
+        member.requester = self._partitions.requester
         if self._is_free:
             return await member.acquire_from(partitions, limits)
         refused = self.unreadable(partitions)

@@ -127,7 +127,7 @@ class ClientView:
     def partitions(self) -> ClientPartitions:
         """The same object each time, because it remembers what is allowed."""
         if self._partitions is None:
-            self._partitions = ClientPartitions(self.broker.replica_manager, self.rights, self.watch)
+            self._partitions = ClientPartitions(self.broker.replica_manager, self.rights, self.watch, self.called)
         return self._partitions
 
     @property

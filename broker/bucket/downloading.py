@@ -1,8 +1,21 @@
-"""How a read says that it needs something from the bucket first."""
+"""How a read says that it needs something from the bucket first, and for whom."""
 
 from __future__ import annotations
 
 import asyncio
+from typing import Final, NamedTuple
+
+
+class Requester(NamedTuple):
+    """The client against whose memory and quota a download counts."""
+
+    owner: str  # see `ClientIdentity.owner`
+    user: str
+    client_id: str
+
+
+BROKER: Final = Requester("", "", "")
+"""The broker's own reads have one share of the memory between them, and no quota."""
 
 
 class Downloading(Exception):

@@ -21,7 +21,7 @@ from ...proto.records.batch import Buffer, parse_header
 from ..log.errors import LargeBatchError
 from ..log.producers.open_transactions import AbortedTransaction
 from ..log.segments.batch_time import FindFirst, TimedOffset
-from .downloading import Downloading
+from .downloading import BROKER, Downloading, Requester
 from .downloads import RETRY_MS, Batches, Downloads
 from .object_list import ObjectList
 from .objects import Block
@@ -60,7 +60,7 @@ class History:
         self._wake = wake
         self._list: ObjectList | None = None
         self._continued_at: deque[int] = deque(maxlen=_READERS_MAX)  # where the last reads have ended
-        self._awaited_offset: int | None = None  # of the last read that has waited for the list
+        self._awaited: tuple[int, Requester] | None = None  # the last read that has waited for the list
         self._retry_ms = 0
         self.loading: asyncio.Task[None] | None = None
         self.list_error: BucketError | None = None  # of the last attempt to load it
@@ -105,10 +105,11 @@ class History:
             self._retry_ms = self._clock.monotonic_ms() + RETRY_MS
         finally:
             self.loading = None
-        if (offset := self._awaited_offset) is not None:
-            self._awaited_offset = None
+        if self._awaited is not None:
+            offset, requester = self._awaited
+            self._awaited = None
             try:  # this begins the download of its block; if it were woken now, it would get no records
-                self.read(offset, max_bytes=0, end_offset=0, min_one_batch=False, large_bytes_max=0)
+                self.read(offset, requester, max_bytes=0, end_offset=0, min_one_batch=False, large_bytes_max=0)
             except Downloading:
                 return
             except BucketError:
@@ -124,7 +125,14 @@ class History:
     # --- records ---------------------------------------------------------------------------------------------
 
     def read(
-        self, offset: int, *, max_bytes: int, end_offset: int, min_one_batch: bool, large_bytes_max: int
+        self,
+        offset: int,
+        requester: Requester = BROKER,
+        *,
+        max_bytes: int,
+        end_offset: int,
+        min_one_batch: bool,
+        large_bytes_max: int,
     ) -> tuple[Buffer, list[AbortedTransaction]]:
         """Reads batches from the bucket, like `PartitionLog.view`.
 
@@ -135,15 +143,15 @@ class History:
         try:
             blocks = self.object_list().blocks_from(offset)
         except Downloading:
-            self._awaited_offset = offset
+            self._awaited = offset, requester
             raise
         if (block := next(blocks, None)) is None:
             raise BucketError(f"offset {offset} is neither on the disk nor in the bucket; see klamm status")
         try:
-            downloaded = self._batches(block)
+            downloaded = self._batches(block, requester)
         finally:
             if offset in self._continued_at:  # otherwise the reader may only want a sample
-                self._read_ahead(blocks)
+                self._read_ahead(blocks, requester)
 
         positions = downloaded.positions
         first = bisect_right(downloaded.next_offsets, offset)
@@ -172,16 +180,16 @@ class History:
             return bytes(records), aborted
         return records, aborted
 
-    def _read_ahead(self, blocks: Iterator[Block]) -> None:
+    def _read_ahead(self, blocks: Iterator[Block], requester: Requester) -> None:
         ahead_bytes = 0
         for block in islice(blocks, _AHEAD_BLOCKS_MAX):
             ahead_bytes += block.records_bytes
-            if not self._downloads.read_ahead(block, self.note) or ahead_bytes >= _AHEAD_BYTES:
+            if not self._downloads.begin_if_free(block, requester, self.note) or ahead_bytes >= _AHEAD_BYTES:
                 break
 
-    def _batches(self, block: Block) -> Batches:
+    def _batches(self, block: Block, requester: Requester) -> Batches:
         try:
-            return self._downloads.get(block, self.note)
+            return self._downloads.get(block, requester, self.note)
         except Downloading as downloading:
             downloading.task.remove_done_callback(self._arrived)
             downloading.task.add_done_callback(self._arrived)
@@ -202,12 +210,14 @@ class History:
 
     # --- look-ups --------------------------------------------------------------------------------------------
 
-    def offset_for_timestamp(self, timestamp_ms: int, below: int, find_first: FindFirst) -> TimedOffset | None:
+    def offset_for_timestamp(
+        self, timestamp_ms: int, below: int, find_first: FindFirst, requester: Requester = BROKER
+    ) -> TimedOffset | None:
         """Searches like `PartitionLog.offset_for_timestamp`, in the blocks that begin below an offset."""
         start = self._record().start_offset
         for block in self._blocks(below):
             if block.max_timestamp >= timestamp_ms:
-                downloaded = self._batches(block)
+                downloaded = self._batches(block, requester)
                 for index in range(bisect_right(downloaded.next_offsets, start), len(downloaded.timestamps)):
                     if downloaded.timestamps[index] >= timestamp_ms:
                         batch = downloaded.data[downloaded.positions[index] : downloaded.positions[index + 1]]
@@ -215,7 +225,7 @@ class History:
                             return record
         return None
 
-    def max_timestamp(self, below: int, find_first: FindFirst) -> TimedOffset | None:
+    def max_timestamp(self, below: int, find_first: FindFirst, requester: Requester = BROKER) -> TimedOffset | None:
         """Searches like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
         start = self._record().start_offset
         newest = 0
@@ -223,11 +233,12 @@ class History:
             if block.base_offset > start:
                 newest = max(newest, block.max_timestamp)
             else:  # its newest record may be deleted, even if it begins at the start: that can be within a batch
-                downloaded = self._batches(block)
+                downloaded = self._batches(block, requester)
                 first = bisect_right(downloaded.next_offsets, start)
                 newest = max(downloaded.timestamps[first + 1 :], default=0)
         record = None
-        while newer := self.offset_for_timestamp(max(newest, 0), below, find_first):  # the start may be within a batch
+        # The start may be within a batch.
+        while newer := self.offset_for_timestamp(max(newest, 0), below, find_first, requester):
             record = newer
             timestamp_ms, _ = newer
             newest = timestamp_ms + 1

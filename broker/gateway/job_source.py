@@ -173,7 +173,7 @@ class JobSource:
             broker_id=self._links.broker_id,
             generation=self._taker.generation,
         )
-        return ForwardedRequest(open_session=request)
+        return ForwardedRequest(open_session=request, requester=self._taker.caller.view.partitions.requester._asdict())
 
     async def _take_large(self, session: Session, max_bytes: int, room_bytes: int) -> None:
         async with reserved(self._taker.caller.memory, room_bytes):

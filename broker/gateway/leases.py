@@ -16,7 +16,7 @@ from ...proto.identifiers import BrokerId, TopicIdPartition, topic_id_of
 from ...proto.records.batch import batches
 from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
-from ..peers.leader import RECORD_OVERHEAD_BYTES
+from ..peers.leader import RECORD_OVERHEAD_BYTES, requester_of
 from ..peers.service import Held
 from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
 
@@ -42,7 +42,9 @@ class Leases:
         asked = request.open_session
         if asked.session_id not in held:
             held[asked.session_id] = self._open(asked)
-        _lease(held, asked.session_id).set_partitions(asked.partitions)
+        lease = _lease(held, asked.session_id)
+        lease.member.requester = requester_of(request)
+        lease.set_partitions(asked.partitions)
         return ForwardedResponse()
 
     def _open(self, asked: ForwardedRequest.OpenSession) -> _Lease:

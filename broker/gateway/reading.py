@@ -42,7 +42,7 @@ async def read(forwarder: Forwarder, caller: Caller, request: ReadRequest) -> Re
             return response
         request.offset = response.next_offset
         if not has_skipped:
-            await forwarder.wait_for_records(request, wait.left_ms)
+            await forwarder.wait_for_records(request, wait.left_ms, caller.view.partitions.requester)
 
 
 async def _ask_leader(forwarder: Forwarder, caller: Caller, request: ReadRequest, max_bytes: int) -> ReadResponse:
@@ -50,6 +50,12 @@ async def _ask_leader(forwarder: Forwarder, caller: Caller, request: ReadRequest
     while True:
         try:
             async with reserved(caller.memory, room_bytes):
-                return await forwarder.read(request, max_bytes, _LEADER_TIMEOUT_MS, record_bytes_max=room_bytes)
+                return await forwarder.read(
+                    request,
+                    max_bytes,
+                    _LEADER_TIMEOUT_MS,
+                    record_bytes_max=room_bytes,
+                    requester=caller.view.partitions.requester,
+                )
         except TooLargeError as error:
             room_bytes = error.size_bytes

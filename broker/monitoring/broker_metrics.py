@@ -73,7 +73,7 @@ class BrokerMetrics:
         self._connections = connections
         self._remote_offsets = remote_offsets
         self._client_warnings = client_warnings
-        self._budgets = budgets
+        self.budgets = list(budgets)
         self._per_partition = per_partition
         self._security = security
         self.queues = QueueMetrics(groups, partitions.problems)
@@ -131,7 +131,7 @@ class BrokerMetrics:
         )
         yield from share_families(self._share_manager)
         yield from self._requests()
-        yield from budget_families(self._budgets)
+        yield from budget_families(self.budgets)
         yield from self._security()
         if self._per_partition:
             yield from partition_families(self._partitions)

@@ -12,6 +12,7 @@ from ...proto.identifiers import BrokerId, ProducerId, TopicIdPartition
 from ...proto.records.batch import Buffer
 from ...proto.records_pb2 import ReadRequest, ReadResponse
 from ...transport.node_network import TCP, NodeNetwork
+from ..bucket.downloading import BROKER, Requester
 from ..replication.replica_manager import ReplicaManager
 from .appends import Appends
 from .decoding import BatchCache
@@ -74,7 +75,12 @@ class Forwarder:
         return topic
 
     async def read(
-        self, request: ReadRequest, max_bytes: int, timeout_ms: int, record_bytes_max: int = 0
+        self,
+        request: ReadRequest,
+        max_bytes: int,
+        timeout_ms: int,
+        record_bytes_max: int = 0,
+        requester: Requester = BROKER,
     ) -> ReadResponse:
         """Returns the records that are there now, and at least one if there is any. `max_records` must be set.
 
@@ -83,7 +89,8 @@ class Forwarder:
             no leader has responded in time.
         """
         forwarded = ForwardedRequest(
-            read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max)
+            read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max),
+            requester=requester._asdict(),
         )
         response = await self.ask_leader(request.topic, request.partition, forwarded, timeout_ms)
         if response.too_large_bytes:
@@ -107,9 +114,9 @@ class Forwarder:
             except KafkaError as error:
                 await retries.pause_or_raise(error)
 
-    async def wait_for_records(self, request: ReadRequest, max_wait_ms: int) -> None:
+    async def wait_for_records(self, request: ReadRequest, max_wait_ms: int, requester: Requester = BROKER) -> None:
         """Returns when it is time to `read` again, which may be before `max_wait_ms` are over. Raises nothing."""
-        forwarded = ForwardedRequest(wait=ForwardedRead(request=request))
+        forwarded = ForwardedRequest(wait=ForwardedRead(request=request), requester=requester._asdict())
         wait_ms = forwarded.wait.request.max_wait_ms = min(max_wait_ms, ATTEMPT_MS)
         try:
             await ask(self._routing.to_leader(request.topic, request.partition), forwarded, wait_ms + ATTEMPT_MS // 5)

@@ -11,6 +11,7 @@ from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, Offset, TopicPartition, 
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import batches
 from ...proto.records_pb2 import ReadRequest, ReadResponse
+from ..bucket.downloading import Requester
 from ..replication.partition_request import ACKS_ALL, Fetch, FetchOutcome, PartitionFetch, PartitionProduce
 from ..replication.replica_manager import ReplicaManager
 from .decoding import BatchCache, IndexedBatch
@@ -50,7 +51,8 @@ class LeaderRequests:
         asked = request.wait.request
         reader = self._replicas.reader
         fetch = _fetch_of(asked, asked.offset, 0, asked.max_wait_ms)
-        if (waiting := reader.wait_for_records(fetch, reader.read(fetch))) is not None:
+        outcomes = reader.read(fetch, requester=requester_of(request))
+        if (waiting := reader.wait_for_records(fetch, outcomes)) is not None:
             await waiting
         return ForwardedResponse()
 
@@ -59,7 +61,8 @@ class LeaderRequests:
         asked = request.read.request
         max_bytes = request.read.max_bytes
         offset = asked.offset if asked.offset >= 0 else await self._look_up(asked)
-        outcome = await self._fetch(_fetch_of(asked, offset, min(max_bytes, asked.max_records * _BYTES_PER_RECORD), 0))
+        fetch = _fetch_of(asked, offset, min(max_bytes, asked.max_records * _BYTES_PER_RECORD), 0)
+        outcome = await self._fetch(fetch, requester_of(request))
         response = ForwardedResponse()
         response.read.next_offset = offset
         response.read.end_offset = (outcome.last_stable_offset if asked.read_committed else outcome.high_watermark) or 0
@@ -84,12 +87,12 @@ class LeaderRequests:
             raise error_for(outcome.error, outcome.message)
         return outcome.offset or 0
 
-    async def _fetch(self, fetch: Fetch) -> FetchOutcome:
+    async def _fetch(self, fetch: Fetch, requester: Requester) -> FetchOutcome:
         reader = self._replicas.reader
-        (outcome,) = reader.read(fetch)
+        (outcome,) = reader.read(fetch, requester=requester)
         while (waiting := reader.wait_for_records(fetch, [outcome])) is not None:  # for a confirmation or a download
             await waiting
-            (outcome,) = reader.read(fetch)
+            (outcome,) = reader.read(fetch, requester=requester)
             if not outcome.is_downloading:
                 break
         if outcome.error is OffsetOutOfRangeError.error_code:
@@ -111,6 +114,12 @@ class LeaderRequests:
                     return
             page.response.next_offset = max(page.response.next_offset, header.next_offset)
             await page.time_slice.pause()
+
+
+def requester_of(request: ForwardedRequest) -> Requester:
+    """Returns the client for which another broker has sent a request."""
+    named = request.requester
+    return Requester(named.owner, named.user, named.client_id)
 
 
 class _Page:

@@ -18,7 +18,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import Buffer, parse_header
-from ..bucket.downloading import Downloading
+from ..bucket.downloading import BROKER, Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.consumer_read import read_for_consumer
 from ..log.errors import LargeBatchError
@@ -127,15 +127,19 @@ class Reader:
         # A sole member of the ISR needs no confirmation, but an unclean election may have replaced it.
         return await leader.still_leads(self._in_touch) and (bool(leader.state.possible_successors) or self._in_touch())
 
-    def read(self, fetch: Fetch, user: str = "") -> list[FetchOutcome]:
-        """Reads what is available now: at least one batch, if there is any. A large one must fit `user`'s share."""
+    def read(self, fetch: Fetch, user: str = "", requester: Requester = BROKER) -> list[FetchOutcome]:
+        """Reads what is available now: at least one batch, if there is any.
+
+        :param user: a large batch must fit this user's share of the responses
+        :param requester: the client that pays for downloads from the bucket
+        """
         left_bytes = fetch.max_bytes
         nothing_yet = True
         outcomes = []
         partitions = fetch.partitions
         first = fetch.first
         for request in (*partitions[first:], *partitions[:first]) if first else partitions:
-            outcome = self._read_one(fetch, request, left_bytes, nothing_yet, user)
+            outcome = self._read_one(fetch, request, left_bytes, nothing_yet, user, requester)
             outcomes.append(outcome)
             if outcome.records:
                 nothing_yet = False
@@ -143,7 +147,7 @@ class Reader:
         return outcomes[-first:] + outcomes[:-first] if first else outcomes
 
     def _read_one(
-        self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str
+        self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str, requester: Requester
     ) -> FetchOutcome:
         readable = self._readable(fetch, request)
         if isinstance(readable, ErrorCode):
@@ -215,6 +219,7 @@ class Reader:
                 partition,
                 fetch,
                 request.fetch_offset,
+                requester,
                 max_bytes=max(max_bytes, 0),
                 end_offset=end_offset,
                 min_one_batch=nothing_yet,
@@ -265,6 +270,7 @@ def _records(
     partition: Partition,
     fetch: Fetch,
     offset: Offset,
+    requester: Requester,
     *,
     max_bytes: int,
     end_offset: Offset,
@@ -278,6 +284,7 @@ def _records(
             raise BucketError(NO_BUCKET)
         old, aborted = partition.history.read(
             offset,
+            requester,
             max_bytes=max_bytes,
             end_offset=end_offset,
             min_one_batch=min_one_batch,

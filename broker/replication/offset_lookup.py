@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
-from ..bucket.downloading import Downloading
+from ..bucket.downloading import Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.errors import LargeBatchError
 from .batches.batch_search import BatchSearch, UnsearchedBatch
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _DOWNLOAD_WAIT_S_MAX: Final = 5.0
 """The later requests of the client's connection wait too. The download goes on, and serves its next attempt."""
+_STILL_DOWNLOADING: Final = "the bucket is slow, or downloads have used up this client's consumer_byte_rate; try again"
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
 
@@ -44,6 +45,7 @@ class OffsetLookup:
         timestamp: int,
         *,
         committed_only: bool,
+        requester: Requester,
         read_committed: bool = False,
     ) -> ListOffsetOutcome:
         """Returns the earliest or latest offset, that of the newest record, or the first one at or after a time.
@@ -54,11 +56,11 @@ class OffsetLookup:
         """
         batches = BatchSearch()
         try:
-            return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches)
+            return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches, requester)
         except LargeBatchError:  # those who wait for their turn must not hold such a batch
             batches.reads_large = True
         async with self._one_at_a_time:
-            return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches)
+            return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches, requester)
 
     async def _look_up(
         self,
@@ -67,18 +69,19 @@ class OffsetLookup:
         committed_only: bool,
         read_committed: bool,
         batches: BatchSearch,
+        requester: Requester,
     ) -> ListOffsetOutcome:
         while True:
             partition = find_partition()
             if isinstance(partition, ErrorCode):
                 return ListOffsetOutcome(partition, partition.message)
             try:
-                return _list_offset(partition, timestamp, committed_only, read_committed, batches)
+                return _list_offset(partition, timestamp, committed_only, read_committed, batches, requester)
             except UnsearchedBatch as unsearched:
                 batch = unsearched
             except Downloading as downloading:
                 if not (await asyncio.wait([downloading.task], timeout=_DOWNLOAD_WAIT_S_MAX))[0]:
-                    return ListOffsetOutcome(BucketError.error_code, "the bucket is slow; try again")
+                    return ListOffsetOutcome(BucketError.error_code, _STILL_DOWNLOADING)
                 continue
             try:
                 async with nullcontext() if batches.reads_large else self._one_at_a_time:
@@ -88,7 +91,12 @@ class OffsetLookup:
 
 
 def _list_offset(
-    partition: Partition, timestamp: int, committed_only: bool, read_committed: bool, batches: BatchSearch
+    partition: Partition,
+    timestamp: int,
+    committed_only: bool,
+    read_committed: bool,
+    batches: BatchSearch,
+    requester: Requester,
 ) -> ListOffsetOutcome:
     """Looks up one offset.
 
@@ -115,7 +123,7 @@ def _list_offset(
     if timestamp < MAX_TIMESTAMP:
         return ListOffsetOutcome(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} has no meaning")
     try:
-        entry = _search(partition, timestamp, batches)
+        entry = _search(partition, timestamp, batches, requester)
     except KafkaStorageError as error:
         partition.suspend(error)
         return ListOffsetOutcome(error.error_code, str(error))
@@ -130,7 +138,7 @@ def _list_offset(
     )
 
 
-def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple[int, int] | None:
+def _search(partition: Partition, timestamp: int, batches: BatchSearch, requester: Requester) -> tuple[int, int] | None:
     """Returns the timestamp and the offset of a record in the bucket or on the disk."""
     log = partition.log
     history = partition.history
@@ -139,9 +147,9 @@ def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple
         if history is None:
             raise BucketError(NO_BUCKET)
         if timestamp == MAX_TIMESTAMP:
-            old = history.max_timestamp(log.log_start_offset, batches.find_first)
+            old = history.max_timestamp(log.log_start_offset, batches.find_first, requester)
         else:
-            old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first)
+            old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first, requester)
     if timestamp != MAX_TIMESTAMP:
         return old or log.offset_for_timestamp(timestamp, batches.find_first, partition.start_offset)
     new = log.max_timestamp(batches.find_first, partition.start_offset)

@@ -16,6 +16,7 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition
+from ..bucket.downloading import BROKER, Requester
 from ..log.disks.log_dirs import LogDirs
 from ..log.producers.producer_state import ProducerEntry
 from .fetch import Reader
@@ -123,6 +124,7 @@ class ReplicaManager:
         *,
         committed_only: bool = True,
         leader_only: bool = True,
+        requester: Requester = BROKER,
     ) -> ListOffsetOutcome:
         """Looks up an offset as `OffsetLookup.list_offset` describes.
 
@@ -132,6 +134,7 @@ class ReplicaManager:
             lambda: self._replica(topic_partition, current_leader_epoch, leader_only),
             timestamp,
             committed_only=committed_only,
+            requester=requester,
             read_committed=read_committed,
         )
 

@@ -37,6 +37,9 @@ TIDY_MS: Final = 60_000
 LOOK_MS: Final = 1_000
 """An operator may raise the quota during a pause."""
 
+_DOWNLOAD_BYTE_RATE: Final = "download_byte_rate"
+"""Downloads have the limit of fetches, but are measured apart. Otherwise a record from the bucket would count twice."""
+
 _Limit = tuple[QuotaEntity, float]
 
 
@@ -84,6 +87,14 @@ class ClientQuotas:
     def pause_for_fetched(self, user: str, client_id: str, size_bytes: int) -> int:
         """Counts the response to a fetch, and returns the client's pause in milliseconds."""
         return self._pause_ms(CONSUMER_BYTE_RATE, user, client_id, size_bytes)
+
+    def count_download(self, user: str, client_id: str, size_bytes: int) -> None:
+        """Counts what the broker downloads from its bucket for a client."""
+        self._pause_ms(_DOWNLOAD_BYTE_RATE, user, client_id, size_bytes)
+
+    def download_wait_ms(self, user: str, client_id: str) -> int:
+        """Returns how long it is until the next download for this client may begin."""
+        return self._owed_ms(_DOWNLOAD_BYTE_RATE, user, client_id)
 
     def pause_for_time(self, user: str, client_id: str, seconds: float) -> int:
         """Counts the time that a request has kept the event loop, and returns the client's pause in milliseconds.
@@ -221,7 +232,8 @@ class ClientQuotas:
                 self._tidy_ms = now_ms + TIDY_MS
                 self._limits = {}
                 self._forget_unused(now_ms)
-            self._limits[asked] = quota_of_client(quotas, user, asked[2], key)
+            setting = CONSUMER_BYTE_RATE if key == _DOWNLOAD_BYTE_RATE else key
+            self._limits[asked] = quota_of_client(quotas, user, asked[2], setting)
         return self._limits[asked]
 
     def _usage(self, key: str, sharers: QuotaEntity, now_ms: int) -> _Usage:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.records.batch import Buffer
+from ..bucket.downloading import Requester
 from ..delays.ladder import RETRY_FLAG
 from ..delays.retry_copy import attempts_in
 from .delivery import AcquiredRange, Acquisition, Demand, FetchLimits, LogSlice
@@ -24,7 +25,10 @@ EMPTY_READS_MAX: Final = 8
 class ShareFetchBuilder:
     """Builds one response. The caller must not await anything while it uses the builder."""
 
-    def __init__(self, member_id: str, limits: FetchLimits, held: int, load: float, now_ms: int) -> None:
+    def __init__(
+        self, member_id: str, limits: FetchLimits, held: int, load: float, now_ms: int, requester: Requester
+    ) -> None:
+        self._requester = requester
         self._demand = Demand(member_id, limits.max_records, limits.is_strict, held, load)
         self._left_bytes = limits.max_bytes
         self._now_ms = now_ms
@@ -61,7 +65,7 @@ class ShareFetchBuilder:
             core = led.state.core
             assert core is not None
             count = min(demand.max_records, core.rules.max_record_locks)
-            read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not self.size_bytes)
+            read = led.reader.read(offset, count, self._left_bytes, self._requester, min_one_batch=not self.size_bytes)
             if read is None or isinstance(read, ErrorCode):
                 error = read or error
                 if read is None and self.size_bytes:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
+from ..bucket.downloading import BROKER
 from .delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
 from .fetch_builder import ShareFetchBuilder
 from .led_partition import LedPartition
@@ -71,6 +72,7 @@ class ShareMember:
         self.member_id: Final = member_id
         self.held, self.load = 0, 0.0  # as in `Demand`: after its last look for records, and before it
         self.is_closed = False
+        self.requester = BROKER  # the listener names the client before it acquires records
         self.gateway: Gateway | None = None
         self.on_expired: Callable[[str, int], None] = lambda topic, lock_ms: None
         """Called when locks of this member expire."""
@@ -199,7 +201,7 @@ class ShareMember:
         self.held = sum(count for count, _ in holdings)
         self.load = sum((load for _, load in holdings), 0.0)
         self._active_ms = now_ms = self._context.clock.monotonic_ms()
-        builder = ShareFetchBuilder(self.member_id, limits, self.held, self.load, now_ms)
+        builder = ShareFetchBuilder(self.member_id, limits, self.held, self.load, now_ms, self.requester)
         acquisitions: list[Acquisition] = []
         if is_last_try or limits.min_bytes <= 1 or builder.finds(usable, limits.min_bytes):
             acquisitions = self._fill(builder, usable)

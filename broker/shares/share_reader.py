@@ -14,6 +14,7 @@ from ...proto.identifiers import Offset
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import Buffer, RecordBatchHeader, batches
 from ...proto.records_pb2 import ReadRequest, Record
+from ..bucket.downloading import BROKER, Requester
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
@@ -72,7 +73,9 @@ class ShareReader:
         """Frees the batch that is kept for further excerpts."""
         self._cut.discard(self)
 
-    def read(self, offset: int, record_count: int, max_bytes: int, *, min_one_batch: bool) -> Read | ErrorCode | None:
+    def read(
+        self, offset: int, record_count: int, max_bytes: int, requester: Requester, *, min_one_batch: bool
+    ) -> Read | ErrorCode | None:
         """Reads batches with about this many records from `offset` on.
 
         Returns None if there is nothing now, or nothing that fits.
@@ -82,7 +85,7 @@ class ShareReader:
             fits = min_one_batch or len(kept.batch) <= max_bytes
             return _read_of(offset, kept.header.next_offset, [(kept.header, kept.batch)]) if fits else None
         wanted_bytes = min((record_count - 1) * self._record_bytes + self._batch_bytes, READ_BYTES_MAX, max_bytes)
-        outcome = self._fetch(offset, wanted_bytes)
+        outcome = self._fetch(offset, wanted_bytes, requester)
         self.lacks_memory = outcome.lacks_memory
         if outcome.error:
             return outcome.error
@@ -94,11 +97,11 @@ class ShareReader:
         self._record_bytes = -(-len(outcome.records) // (last.next_offset - located_batches[0][1].base_offset))
         return _read_of(offset, last.next_offset, list(_deliverable(outcome, located_batches)))
 
-    def _fetch(self, offset: int, max_bytes: int) -> FetchOutcome:
+    def _fetch(self, offset: int, max_bytes: int, requester: Requester) -> FetchOutcome:
         partition = self._partition
         topic_id, number = partition.topic_id_partition
         request = PartitionFetch(partition.topic, topic_id, number, None, Offset(offset), max_bytes)
-        (outcome,) = self._reader.read(Fetch((request,), 0, 0, max_bytes, self._is_committed_only))
+        (outcome,) = self._reader.read(Fetch((request,), 0, 0, max_bytes, self._is_committed_only), requester=requester)
         partition.traffic.bytes_out -= len(outcome.records)  # only what is sent counts
         return outcome
 
@@ -142,7 +145,12 @@ class ShareReader:
 
 
 async def read_copies(
-    forwarder: Forwarder, partition: Partition, offset: int, last_offset: int, timeout_ms: int
+    forwarder: Forwarder,
+    partition: Partition,
+    offset: int,
+    last_offset: int,
+    timeout_ms: int,
+    requester: Requester = BROKER,
 ) -> dict[int, Record | str]:
     """Returns the decoded records from this offset on, at least that one; for each that is missing, the reason."""
     if offset < partition.start_offset:
@@ -151,7 +159,7 @@ async def read_copies(
     number = partition.topic_id_partition.partition
     request = ReadRequest(topic=partition.topic, partition=number, offset=offset, max_records=count)
     try:
-        read = await forwarder.read(request, _COPIED_BYTES, timeout_ms)
+        read = await forwarder.read(request, _COPIED_BYTES, timeout_ms, requester=requester)
     except InvalidRecordError as error:
         return {offset: str(error)}
     if read.next_offset <= offset:

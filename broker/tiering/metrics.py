@@ -56,7 +56,9 @@ def bucket_families(tiering: Tiering) -> Iterator[Family]:
             sizes[partition.topic] += partition.remote.size_bytes
     yield _by_topic("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags)
     yield _by_topic("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes)
-    yield gauge("klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.held_bytes)
+    yield gauge(
+        "klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.memory.total
+    )
     if (age_ms := _restorable_age_ms(tiering)) >= 0:
         yield gauge("klamm_bucket_restorable_age_seconds", "What a restore from the bucket would lose.", age_ms / 1000)
 

@@ -36,6 +36,7 @@ from ..replication.partition import Partition
 from ..replication.problems import ProblemKind
 from ..replication.replica_manager import ReplicaManager
 from ..replication.streams.command_sender import Submit
+from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
 from .bucket_check import BucketCheck
 from .cuts import Cuts
@@ -77,12 +78,13 @@ class Tiering:
         forwarding: ForwardingService,
         network: NodeNetwork,
         clock: Clock,
+        quotas: ClientQuotas,
         retention_check_interval_ms: int,
         on_fatal: Callable[[Exception], None],
     ) -> None:
         self.bucket = bucket
         self.clock = clock
-        self.downloads: Final = Downloads(bucket, clock)
+        self.downloads: Final = Downloads(bucket, clock, quotas)
         self.uploaders: Final[dict[Partition, Uploader]] = {}
         # An upload holds its object twice: as it was sent, and as it was read back.
         self.small_uploads = asyncio.Semaphore(8)

@@ -43,7 +43,7 @@ TESTS = {
     "http_responses": (_HTTP, "unread_responses_of_one_address_are_closed_and_another_is_served"),
     "console_readers": ("console/test_limits.py", "a_user_has_only_so_many_searches_at_a_time"),
     "decompression": ("broker/replication/batches/test_batch_preparation.py", "one_batch_is_prepared_at_a_time"),
-    "downloads": ("broker/bucket/test_history.py", "readers_take_turns_when_their_blocks_do_not_fit"),
+    "downloads": ("broker/bucket/test_history.py", "a_user_does_not_wait_behind_the_downloads_of_another"),
     "batches in pieces": (_LARGE, "one_user_cannot_take_all_turns_to_join_a_batch"),
     "gRPC logins": ("broker/rpc/test_logins.py", "one_address_cannot_keep_others_from_logging_in"),
     "schemas to parse": ("registry/test_attacks.py", "the_slow_schemas_of_one_client_neither_hold_up_others"),

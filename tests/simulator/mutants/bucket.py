@@ -133,7 +133,7 @@ MUTANTS: Final = (
         "Only reading ahead keeps to the memory of the downloads.",
         "KAFKA-19763: many readers of the history use up a broker's memory.",
         "B10",
-        rewrite(Downloads, "_take_memory", ("(self.held_bytes or not is_awaited)", "not is_awaited")),
+        rewrite(Downloads, "_take_memory", ("(self.memory.total or not is_awaited)", "not is_awaited")),
     ),
     _mutant(
         "failed_upload_is_final",

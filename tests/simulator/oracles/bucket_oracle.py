@@ -314,6 +314,6 @@ class BucketOracle(Findings):
 
     def _took_memory(self, is_taken: bool, it: downloads.Downloads, *_: Any, **__: Any) -> None:
         self.seen["waits for memory"] += not is_taken
-        sizes = [each.block.size_bytes for each in it._downloads.values() if each.held_bytes]
+        sizes = [each.block.size_bytes for each in it._downloads.values() if it.memory.amount_of(each)]
         if len(sizes) > 1 and sum(sizes) > downloads.BYTES_MAX:
             self.report("B10", f"a broker holds {sum(sizes)} bytes of downloads")

@@ -17,7 +17,15 @@ from klamm.broker.bucket.store import DamagedObjectError, Listed
 from klamm.broker.membership.metadata_store import COPY_FILE
 from klamm.broker.replication.partition import Partition
 from klamm.broker.tiering.tiering import Tiering
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic
+from klamm.client import (
+    AsyncAdmin,
+    AsyncConsumer,
+    AsyncProducer,
+    AsyncShareConsumer,
+    ClientQuota,
+    ConfigResource,
+    NewTopic,
+)
 from klamm.client.operations.verify.cluster import verify
 from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError, KafkaError
 from klamm.proto.identifiers import TopicPartition
@@ -506,5 +514,36 @@ def test_b5_a_recovery_remembers_the_deletion_of_records_that_were_never_uploade
         assert await it.read() == list(range(start_offset, it.count))
         await it.write(10)
         assert it.leader.remote.end_offset > it.count - 10
+
+    with_topic(scenario, brokers=1)
+
+
+@pytest.mark.parametrize("kind", ["look-up", "fetch", "queue"])
+def test_downloads_keep_to_the_quota_of_their_client(kind: str) -> None:
+    async def read_old_records(it: Tiered) -> None:
+        settings: Any = {"bootstrap_servers": it.world.bootstrap_servers}
+        if kind == "look-up":
+            async with AsyncAdmin(**settings) as admin:
+                for number in (0, 6):
+                    await admin.list_offsets({T: it.time_of(number)})
+        elif kind == "fetch":
+            await it.read()
+        else:
+            async with AsyncShareConsumer("t", group_id="g", **settings) as worker:
+                await worker.poll(5_000)
+
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        await it.admin.alter_configs([ConfigResource("group", "g", {"share.auto.offset.reset": "earliest"})])
+        await it.admin.alter_client_quotas([ClientQuota({"user": "ANONYMOUS"}, {"consumer_byte_rate": 1})])
+        server = it.leader_node.server
+        assert server is not None and server.components.tiering is not None
+        with suppress(KafkaError):  # the quota makes it time out
+            await read_old_records(it)
+        assert server.components.kafka_context.quotas.download_wait_ms("ANONYMOUS", "") > 0
+        assert len(server.components.tiering.downloads._downloads) <= 1
+
+        await it.admin.alter_client_quotas([ClientQuota({"user": "ANONYMOUS"}, {"consumer_byte_rate": 1e9})])
+        assert await it.read() == list(range(30))
 
     with_topic(scenario, brokers=1)

@@ -11,13 +11,15 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.keyed_logs import keyed_batch
 from klamm.broker.bucket import downloads, objects
-from klamm.broker.bucket.downloading import Downloading
+from klamm.broker.bucket.downloading import BROKER, Downloading, Requester
 from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
 from klamm.broker.bucket.object_list import ObjectList
 from klamm.broker.bucket.objects import ObjectWriter
 from klamm.broker.bucket.store import DamagedObjectError, UnreadableObjectError
 from klamm.broker.log.segments.batch_time import first_record_at
+from klamm.broker.security.client_quotas import ClientQuotas
+from klamm.cluster.image import MetadataImage
 from klamm.proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from klamm.proto.identifiers import LeaderEpoch
 from klamm.proto.records.batch import batches
@@ -43,11 +45,13 @@ class Stored:
             self.store.objects[writer.entry.key] = bytes(writer.data)
             self.entries.append(writer.entry)
         self.record = RemoteLogRecord(start_offset=start_offset, end_offset=2 * count, newest=self.entries[-2:])
-        self.downloads = Downloads(self.store, self.clock)
+        self.downloads = Downloads(self.store, self.clock, ClientQuotas(MetadataImage.empty, self.clock))
         self.history = History(lambda: self.record, self.store, self.downloads, self.clock, lambda: None)
 
-    def read(self, offset: int) -> list[int]:
-        data, _ = self.history.read(offset, max_bytes=1000, end_offset=10**6, min_one_batch=True, large_bytes_max=0)
+    def read(self, offset: int, requester: Requester = BROKER) -> list[int]:
+        data, _ = self.history.read(
+            offset, requester, max_bytes=1000, end_offset=10**6, min_one_batch=True, large_bytes_max=0
+        )
         return [header.base_offset for _, header in batches(data)]
 
 
@@ -106,7 +110,7 @@ async def test_one_reader_leaves_half_of_the_memory_free(monkeypatch: pytest.Mon
     stored = Stored(40)
     for offset in range(0, 80, 2):
         assert await patiently(partial(stored.read, offset)) == [offset, offset + 1]
-    assert stored.downloads.held_bytes <= downloads.BYTES_MAX // 2
+    assert stored.downloads.memory.total <= downloads.BYTES_MAX // 2
 
 
 @in_event_loop
@@ -119,10 +123,10 @@ async def test_readers_take_turns_when_their_blocks_do_not_fit(monkeypatch: pyte
     second = asyncio.ensure_future(patiently(lambda: stored.read(3)))
     assert first and not (await asyncio.wait([second], timeout=0.03))[0]
     stored.clock.advance(1_000)
-    assert await second == [3] and stored.downloads.held_bytes == 256 << 10
+    assert await second == [3] and stored.downloads.memory.total == 256 << 10
     stored.clock.advance(31_000)
     stored.downloads.forget_unused()
-    assert stored.downloads.held_bytes == 0
+    assert stored.downloads.memory.total == 0
 
 
 @in_event_loop
@@ -147,3 +151,18 @@ async def test_look_ups_ignore_what_is_below_the_start() -> None:
     assert await patiently(lambda: history.offset_for_timestamp(998, 12, first_record_at)) is None
     ends = [history.end_offset_for_epoch(LeaderEpoch(each)) for each in range(5)]
     assert ends == [(0, 4), (0, 4), (2, 8), (2, 8), None]
+
+
+@in_event_loop
+async def test_a_user_does_not_wait_behind_the_downloads_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(downloads, "BYTES_MAX", 8 * (256 << 10))
+    stored = Stored(20)
+    await patiently(stored.history.object_list)
+    for offset in range(0, 40, 2):
+        with pytest.raises(Downloading):
+            stored.read(offset, Requester("User:eve", "eve", ""))
+
+    # The clock stands still, so none of Eve's blocks gives way. She waits for this one too.
+    assert await patiently(lambda: stored.read(38, Requester("User:ann", "ann", ""))) == [38, 39]
+    assert stored.downloads.memory.held_by("User:eve") == 6 * (256 << 10)
+    await stored.downloads.close()
