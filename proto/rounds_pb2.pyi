@@ -52,6 +52,7 @@ class Round(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TAILS_FIELD_NUMBER: _builtins.int
     TOPIC_DEFAULTS_FIELD_NUMBER: _builtins.int
+    HELD_BACK_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the end offset of its metadata"""
     time_ms: _builtins.int
@@ -68,6 +69,10 @@ class Round(_message.Message):
     def topic_defaults(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """in the file of the broker that has made it"""
 
+    @_builtins.property
+    def held_back(self) -> _containers.RepeatedCompositeFieldContainer[Global___TiedPartitions]:
+        """these are as an earlier round had them (broker/tiering/holding_back.py)"""
+
     def __init__(
         self,
         *,
@@ -77,14 +82,43 @@ class Round(_message.Message):
         partitions: _abc.Iterable[Global___RoundPartition] | None = ...,
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
         topic_defaults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        held_back: _abc.Iterable[Global___TiedPartitions] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_back", b"held_back", "number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Round: _TypeAlias = Round  # noqa: Y015
+
+@_typing.final
+class TiedPartitions(_message.Message):
+    """Partitions that a round must take at the same moment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMES_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """why they cannot be taken now, if so"""
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """such as "orders-0" """
+
+    def __init__(
+        self,
+        *,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TiedPartitions: _TypeAlias = TiedPartitions  # noqa: Y015
 
 @_typing.final
 class RoundPartition(_message.Message):
@@ -98,6 +132,8 @@ class RoundPartition(_message.Message):
     TAILS_OFFSET_FIELD_NUMBER: _builtins.int
     FIRST_ROUND_FIELD_NUMBER: _builtins.int
     IS_LEFT_OUT_FIELD_NUMBER: _builtins.int
+    HELD_SINCE_MS_FIELD_NUMBER: _builtins.int
+    CONSUMED_OFFSET_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     start_offset: _builtins.int
@@ -110,6 +146,10 @@ class RoundPartition(_message.Message):
     """what the tails of earlier rounds have of this partition does not count"""
     is_left_out: _builtins.bool
     """its topic has remote.log.copy.disable, or a restore was told to leave it out"""
+    held_since_ms: _builtins.int
+    """if it is held back: the time of the round that has taken it"""
+    consumed_offset: _builtins.int
+    """if it is held back: how far groups have come, which may be past end_offset"""
     def __init__(
         self,
         *,
@@ -121,10 +161,12 @@ class RoundPartition(_message.Message):
         tails_offset: _builtins.int = ...,
         first_round: _builtins.int = ...,
         is_left_out: _builtins.bool = ...,
+        held_since_ms: _builtins.int = ...,
+        consumed_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "first_round", b"first_round", "is_left_out", b"is_left_out", "last_leader_epoch", b"last_leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "tails_offset", b"tails_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumed_offset", b"consumed_offset", "end_offset", b"end_offset", "first_round", b"first_round", "held_since_ms", b"held_since_ms", "is_left_out", b"is_left_out", "last_leader_epoch", b"last_leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "tails_offset", b"tails_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -228,6 +270,8 @@ class RoundRequest(_message.Message):
         PUT_TAIL: RoundRequest._Step.ValueType  # 5
         BACK_UP: RoundRequest._Step.ValueType  # 6
         """no step: any broker asks for a round now"""
+        LIST_TIES: RoundRequest._Step.ValueType  # 7
+        """after RELEASE, and only if a partition is held back"""
 
     class Step(_Step, metaclass=_StepEnumTypeWrapper): ...
     PREPARE: RoundRequest.Step.ValueType  # 0
@@ -238,6 +282,8 @@ class RoundRequest(_message.Message):
     PUT_TAIL: RoundRequest.Step.ValueType  # 5
     BACK_UP: RoundRequest.Step.ValueType  # 6
     """no step: any broker asks for a round now"""
+    LIST_TIES: RoundRequest.Step.ValueType  # 7
+    """after RELEASE, and only if a partition is held back"""
 
     @_typing.final
     class Task(_message.Message):
@@ -250,11 +296,14 @@ class RoundRequest(_message.Message):
         OBJECTS_END_FIELD_NUMBER: _builtins.int
         OBJECTS_EPOCH_FIELD_NUMBER: _builtins.int
         IS_TIERED_FIELD_NUMBER: _builtins.int
+        NAME_FIELD_NUMBER: _builtins.int
         objects_start: _builtins.int
         objects_end: _builtins.int
         objects_epoch: _builtins.int
         """of their last batch; -1: there are no objects"""
         is_tiered: _builtins.bool
+        name: _builtins.str
+        """as in TiedPartitions"""
         @_builtins.property
         def before(self) -> Global___RoundPartition: ...
         def __init__(
@@ -265,10 +314,11 @@ class RoundRequest(_message.Message):
             objects_end: _builtins.int = ...,
             objects_epoch: _builtins.int = ...,
             is_tiered: _builtins.bool = ...,
+            name: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["before", b"before"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["before", b"before", "is_tiered", b"is_tiered", "objects_end", b"objects_end", "objects_epoch", b"objects_epoch", "objects_start", b"objects_start"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["before", b"before", "is_tiered", b"is_tiered", "name", b"name", "objects_end", b"objects_end", "objects_epoch", b"objects_epoch", "objects_start", b"objects_start"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -277,14 +327,17 @@ class RoundRequest(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     HOLD_MS_FIELD_NUMBER: _builtins.int
     TASKS_FIELD_NUMBER: _builtins.int
+    MAY_HOLD_BACK_FIELD_NUMBER: _builtins.int
     step: Global___RoundRequest.Step.ValueType
     cut_id: _builtins.int
     """random, for each attempt"""
     round: _builtins.int
     hold_ms: _builtins.int
+    may_hold_back: _builtins.bool
+    """otherwise an obstacle is an error"""
     @_builtins.property
     def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundRequest.Task]:
-        """PUT_TAIL"""
+        """PUT_TAIL, LIST_TIES"""
 
     def __init__(
         self,
@@ -294,10 +347,11 @@ class RoundRequest(_message.Message):
         round: _builtins.int = ...,
         hold_ms: _builtins.int = ...,
         tasks: _abc.Iterable[Global___RoundRequest.Task] | None = ...,
+        may_hold_back: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cut_id", b"cut_id", "hold_ms", b"hold_ms", "round", b"round", "step", b"step", "tasks", b"tasks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cut_id", b"cut_id", "hold_ms", b"hold_ms", "may_hold_back", b"may_hold_back", "round", b"round", "step", b"step", "tasks", b"tasks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -307,25 +361,67 @@ Global___RoundRequest: _TypeAlias = RoundRequest  # noqa: Y015
 class RoundResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ConsumedOffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     OFFSETS_SUM_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TAILS_FIELD_NUMBER: _builtins.int
+    OBSTACLES_FIELD_NUMBER: _builtins.int
+    COMMITS_FIELD_NUMBER: _builtins.int
+    CONSUMED_OFFSETS_FIELD_NUMBER: _builtins.int
+    HAS_TIES_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
     """of the starts and ends of its partitions, which shows whether any has moved"""
+    has_ties: _builtins.bool
+    """LIST_TIES: false from a release that does not know this step"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundPartition]: ...
     @_builtins.property
     def tails(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundTail]: ...
+    @_builtins.property
+    def obstacles(self) -> _containers.RepeatedCompositeFieldContainer[Global___TiedPartitions]:
+        """PREPARE, PUT_TAIL"""
+
+    @_builtins.property
+    def commits(self) -> _containers.RepeatedCompositeFieldContainer[Global___TiedPartitions]:
+        """LIST_TIES: the partitions of each transaction since the round before"""
+
+    @_builtins.property
+    def consumed_offsets(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """LIST_TIES: the highest that a group has stored since, by partition"""
+
     def __init__(
         self,
         *,
         offsets_sum: _builtins.int = ...,
         partitions: _abc.Iterable[Global___RoundPartition] | None = ...,
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
+        obstacles: _abc.Iterable[Global___TiedPartitions] | None = ...,
+        commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
+        consumed_offsets: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        has_ties: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets_sum", b"offsets_sum", "partitions", b"partitions", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "consumed_offsets", b"consumed_offsets", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

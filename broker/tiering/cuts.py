@@ -2,11 +2,12 @@
 
 The ends of all brokers must be one consistent cut (rule B14). Each step begins when all brokers have finished the last:
 
-    PREPARE       catch up with the round's metadata, and see that no commit is stuck
+    PREPARE       catch up with the round's metadata, and name the partitions that cannot be cut
     HOLD          delay new commits, and wait until the decided ones have all their markers
     TAKE_STARTS   the ends of __consumer_offsets, and the starts of all partitions
     TAKE_ENDS     the ends of all other partitions
     RELEASE       let commits go on. The cut is void if the hold has ended before
+    LIST_TIES     only if a partition is held back: say what depends on it (`holding_back.py`)
     PUT_TAIL      read what the bucket lacks up to these ends, and put it
 
 So a transaction that is open in one partition at the cut is committed in none. Whatever has been noted as done, such as
@@ -17,7 +18,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -25,12 +27,16 @@ from crc32c import crc32c
 
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, KafkaError
+from ...proto.identifiers import Offset
+from ...proto.kafka_types import WireError
 from ...proto.records.batch import batches
-from ...proto.rounds_pb2 import RoundPartition, RoundRequest, RoundResponse, Tail
+from ...proto.rounds_pb2 import RoundPartition, RoundRequest, RoundResponse, RoundTail, Tail, TiedPartitions
 from ..bucket.bucket import Bucket
 from ..bucket.objects import OBJECT_BYTES
 from ..bucket.round_objects import tail_key
 from ..bucket.store import BucketError
+from ..coordination.batches import decode_batch
+from ..groups.records import parse_offset_key, parse_offset_value
 from ..log.copy_source import position_of, read_also_hidden
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import PartitionKey
@@ -38,12 +44,18 @@ from ..replication.partition import Partition
 from ..replication.partitions import Partitions
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import OFFSETS_TOPIC
+from ..transactions.metadata import TransactionMetadata, TransactionState
+from ..transactions.records import parse_metadata
+from ..transactions.transaction import Transaction
+from .holding_back import obstacle
 from .uploader import Uploader
 
 WAIT_MS: Final = 2_000
 """How long PREPARE waits for the metadata, and for commits."""
 BACKLOG_BYTES_MAX: Final = 2 * OBJECT_BYTES
-"""A longer backlog is uploaded whatever remote.copy.lag.* say. A round waits if it would need twice as much."""
+"""A longer backlog is uploaded whatever remote.copy.lag.* say. With twice as much, a partition is held back."""
+TAIL_BYTES_MAX: Final = 16 * OBJECT_BYTES
+"""The most that one partition adds to a round's tails. An open transaction cannot be uploaded in any other way."""
 _READ_BYTES: Final = 512 << 10
 _POLL_S: Final = 0.002
 
@@ -59,6 +71,12 @@ class _Cut:
     cut_id: int
     starts: dict[PartitionKey, int] = field(default_factory=dict)
     ends: dict[PartitionKey, int] = field(default_factory=dict)
+    stuck: dict[str, TransactionMetadata] = field(default_factory=dict)  # commits, by transactional id
+
+    def waits_for(self, transaction: Transaction) -> bool:
+        """Returns False for a commit whose partitions are held back."""
+        state = self.stuck.get(transaction.transactional_id)
+        return state is None or state is not transaction.metadata
 
 
 class _TailRange(NamedTuple):
@@ -92,6 +110,12 @@ class Cuts:
 
         :raises KafkaError: the attempt has failed.
         """
+        response = await self._take_step(request)
+        if response.obstacles and not request.may_hold_back:
+            raise RoundError(response.obstacles[0].reason)
+        return response
+
+    async def _take_step(self, request: RoundRequest) -> RoundResponse:
         step = request.step
         hold = self._transactions.hold
         if step == RoundRequest.PREPARE:
@@ -100,7 +124,7 @@ class Cuts:
         if request.cut_id != cut.cut_id:
             raise RoundError("another round has begun")
         if step == RoundRequest.HOLD:
-            await self._hold(request.hold_ms)
+            await self._hold(cut, request.hold_ms)
         elif step == RoundRequest.TAKE_STARTS:
             led = self._led()
             cut.starts = {partition.key: partition.start_offset for partition in led}
@@ -113,6 +137,8 @@ class Cuts:
             if not hold.is_held:
                 raise RoundError(f"the brokers have not taken their ends within {request.hold_ms} ms")
             hold.end()
+        elif step == RoundRequest.LIST_TIES:
+            return await self._list_ties(cut, request)
         else:
             return await self._put_tail(cut, request)
         return RoundResponse()
@@ -122,36 +148,73 @@ class Cuts:
 
     async def _prepare(self, request: RoundRequest) -> RoundResponse:
         self._transactions.hold.end()
-        self._cut = _Cut(request.cut_id)
+        cut = self._cut = _Cut(request.cut_id)
         wait_ms = int(WAIT_MS * self._partitions.timeout_factor)
         if not await self._metadata.wait_for(request.round, wait_ms):
             raise RoundError("its metadata are behind")
         ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
+        response = RoundResponse()
         committing = [(transaction, transaction.metadata) for transaction in self._transactions.committing()]
         for transaction, state in committing:
             while transaction.is_committing and transaction.metadata is state:
                 if self._partitions.clock.monotonic_ms() > ends_ms:
-                    raise RoundError(f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers")
+                    reason = f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers"
+                    if state is None or state.state is not TransactionState.PREPARE_COMMIT:
+                        raise RoundError(reason)
+                    cut.stuck[transaction.transactional_id] = state
+                    response.obstacles.add(names=_partition_names(state), reason=reason)
+                    break
                 await asyncio.sleep(_POLL_S)
         offsets_sum = 0
         for partition in self._led():
             assert partition.leader is not None
             # More may be committed than the high watermark of a new leader says (KIP-207).
             if partition.high_watermark < partition.leader.state.leader_epoch_start_offset:
-                raise RoundError(f"the new leader of {partition} waits for its replicas")
+                response.obstacles.append(obstacle(str(partition), "has a new leader that waits for its replicas"))
             offsets_sum += partition.start_offset + partition.high_watermark
-        return RoundResponse(offsets_sum=offsets_sum % 2**64)
+        response.offsets_sum = offsets_sum % 2**64
+        return response
 
-    async def _hold(self, hold_ms: int) -> None:
+    async def _hold(self, cut: _Cut, hold_ms: int) -> None:
         transactions = self._transactions
         hold = self._transactions.hold
         if any(shard.check() for shard in transactions.shards()):
             raise RoundError("its transaction coordinator is not ready")
         hold.begin(hold_ms)
-        while hold.passed or transactions.committing():
+        while hold.passed or any(map(cut.waits_for, transactions.committing())):
             await asyncio.sleep(_POLL_S)
             if not hold.is_held:
                 raise RoundError(f"its commits have not ended within {hold_ms} ms")
+
+    def _partition_of(self, cut: _Cut, key: PartitionKey) -> Partition:
+        partition = self._partitions.by_key.get(key)
+        if partition is None or key not in cut.starts or key not in cut.ends:
+            raise RoundError("its leader has no usable log")
+        return partition
+
+    # --- the ties --------------------------------------------------------------------------------------------
+
+    async def _list_ties(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
+        """Reads what the coordinators have stored between the round before and this cut.
+
+        Their memory would not do, because the broker that has failed may have been a coordinator too.
+        """
+        response = RoundResponse(has_ties=True)
+        commits: set[tuple[str, ...]] = set()
+        for task in request.tasks:
+            before = task.before
+            partition = self._partition_of(cut, (before.topic_id, before.partition))
+            end_offset = cut.ends[partition.key]
+            is_continued = not before.end_offset or partition.continues(before.end_offset, before.last_leader_epoch)
+            if partition.topic == OFFSETS_TOPIC:
+                async for key, value in _state_records(partition, before.end_offset if is_continued else 0, end_offset):
+                    _note_consumed(response, key, value)
+            elif is_continued:
+                commits |= await _commits_between(partition, before.end_offset, end_offset)
+            else:
+                raise RoundError(f"{partition} has lost records since the last round")
+        response.commits.extend(TiedPartitions(names=names) for names in sorted(commits))
+        return response
 
     # --- the tail --------------------------------------------------------------------------------------------
 
@@ -162,61 +225,135 @@ class Cuts:
         time_slice = TimeSlice()
         for task in request.tasks:
             key = task.before.topic_id, task.before.partition
-            partition = self._partitions.by_key.get(key)
-            if partition is None or key not in cut.starts or key not in cut.ends:
-                raise RoundError("it has no log for a partition that it should lead")
-            entry = response.partitions.add(
-                topic_id=task.before.topic_id,
-                partition=task.before.partition,
-                start_offset=cut.starts[key],
-                end_offset=cut.ends[key],
-            )
-            offset = _plan(partition, task, entry, request.round)
-            if offset < entry.end_offset:
-                wanted.append(_TailRange(partition, offset, entry.end_offset))
+            try:
+                partition = self._partition_of(cut, key)
+                entry = response.partitions.add(
+                    topic_id=task.before.topic_id,
+                    partition=task.before.partition,
+                    start_offset=cut.starts[key],
+                    end_offset=cut.ends[key],
+                )
+                offset = _plan(partition, task, entry, request.round)
+                if offset < entry.end_offset:
+                    self._check_backlog(partition, offset)
+                    wanted.append(_TailRange(partition, offset, entry.end_offset))
+            except KafkaError as error:
+                response.obstacles.append(obstacle(task.name, f"cannot be copied: {error}"))
             await time_slice.pause()
 
-        behind = [partition for partition, offset, _ in wanted if self._is_far_behind(partition, offset)]
-        if behind:
-            raise RoundError(f"{behind[0]} waits for the upload of its older records")
-
-        tail = Tail()
-        size_bytes = 0
-        for partition, offset, end_offset in wanted:
-            removed_below = partition.log.state.removed_below
-            while offset < end_offset:
-                piece = _read_piece(partition, offset, end_offset, removed_below)
-                tail.pieces.append(piece)
-                offset = piece.end_offset
-                size_bytes += len(piece.records)
-                if size_bytes >= OBJECT_BYTES:  # this limits the memory
-                    await self._put(tail, request.round, response)
-                    tail = Tail()
-                    size_bytes = 0
-                await time_slice.pause()
-        if tail.pieces:
-            await self._put(tail, request.round, response)
+        if request.may_hold_back or not response.obstacles:
+            response.tails.extend(await put_tails(self._bucket, request.round, _pieces(wanted, response)))
         return response
 
-    def _is_far_behind(self, partition: Partition, offset: int) -> bool:
-        """Returns True if too much lies beyond this offset for a tail.
+    def _check_backlog(self, partition: Partition, offset: int) -> None:
+        """Checks that a tail can take what lies beyond this offset, and hurries the uploader before it cannot.
 
-        It hurries the partition's uploader before it comes to that.
+        :raises RoundError: it is too much.
         """
         log = partition.log
         uploader = self._uploaders.get(partition)
         if log.size_bytes <= BACKLOG_BYTES_MAX or offset < log.segments.base_offset:
-            return False
+            return
         if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
             uploader.is_flush_wanted = True
-        size_bytes = sum(segment.size for segment in log.segments.from_offset(offset)) - position_of(log, offset)
-        return size_bytes > 2 * BACKLOG_BYTES_MAX
+        size_bytes = _bytes_from(partition, offset)
+        unstable_bytes = _bytes_from(partition, max(offset, partition.last_stable_offset))
+        if size_bytes - unstable_bytes > 2 * BACKLOG_BYTES_MAX:
+            raise RoundError("it waits for the upload of its older records")
+        if size_bytes > TAIL_BYTES_MAX:
+            raise RoundError(f"{unstable_bytes >> 20} MiB wait for the end of an open transaction")
 
-    async def _put(self, tail: Tail, number: int, response: RoundResponse) -> None:
-        key = tail_key(self._bucket.prefix, number, os.urandom(8))
-        data = tail.SerializeToString()
-        await put_checked(self._bucket, key, data)
-        response.tails.add(key=key, round=number, crc=crc32c(data))
+
+def _bytes_from(partition: Partition, offset: int) -> int:
+    log = partition.log
+    if offset >= log.log_end_offset:
+        return 0
+    return sum(segment.size for segment in log.segments.from_offset(offset)) - position_of(log, offset)
+
+
+def _partition_names(state: TransactionMetadata) -> tuple[str, ...]:
+    return tuple(sorted(f"{written.topic}-{written.partition}" for written in state.partitions))
+
+
+async def _commits_between(partition: Partition, offset: int, end_offset: int) -> set[tuple[str, ...]]:
+    """Returns the partitions of each commit that was decided between two offsets of __transaction_state.
+
+    :raises RoundError: compaction has removed some of these records.
+    """
+    commits = set()
+    record_count = 0
+    async for _, value in _state_records(partition, offset, end_offset):
+        record_count += 1
+        with suppress(WireError):  # a tombstone, or a record that the coordinator skips too
+            state = parse_metadata(value)
+            if state is not None and state.state is TransactionState.PREPARE_COMMIT:
+                commits.add(_partition_names(state))
+    if record_count != end_offset - offset:
+        raise RoundError(f"{partition} no longer shows which transactions have committed since the last round")
+    return commits
+
+
+def _note_consumed(response: RoundResponse, key: bytes, value: bytes) -> None:
+    with suppress(WireError):  # not every record is a committed offset
+        place = parse_offset_key(key)
+        name = f"{place.topic}-{place.partition}"
+        response.consumed_offsets[name] = max(response.consumed_offsets[name], parse_offset_value(value).offset)
+
+
+async def _state_records(partition: Partition, offset: int, end_offset: int) -> AsyncIterator[tuple[bytes, bytes]]:
+    """Yields the keys and values that a coordinator has stored between two offsets. Tombstones are empty."""
+    offset = max(offset, partition.log.log_start_offset)
+    time_slice = TimeSlice()
+    while offset < end_offset:
+        piece = _read_piece(partition, offset, end_offset, partition.log.state.removed_below)
+        data = piece.records
+        for position, header in batches(data):
+            if header.record_count:
+                for records in decode_batch(data[position : position + header.size_bytes], header, Offset(offset)):
+                    for record in records if isinstance(records, list) else ():
+                        yield record.key, record.value or b""
+            await time_slice.pause()
+        offset = piece.end_offset
+
+
+async def _pieces(wanted: list[_TailRange], response: RoundResponse) -> AsyncIterator[Tail.Piece]:
+    """Yields the records of these ranges, and adds each partition that cannot be read to the response's obstacles."""
+    time_slice = TimeSlice()
+    for partition, offset, end_offset in wanted:
+        removed_below = partition.log.state.removed_below
+        while offset < end_offset:
+            try:
+                piece = _read_piece(partition, offset, end_offset, removed_below)
+            except KafkaError as error:
+                response.obstacles.append(obstacle(str(partition), f"cannot be read: {error}"))
+                break
+            yield piece
+            offset = piece.end_offset
+            await time_slice.pause()
+
+
+async def put_tails(bucket: Bucket, number: int, pieces: AsyncIterator[Tail.Piece]) -> list[RoundTail]:
+    """Puts the pieces as tails of the round with this number."""
+    tails = []
+    tail = Tail()
+    size_bytes = 0
+    async for piece in pieces:
+        tail.pieces.append(piece)
+        size_bytes += len(piece.records)
+        if size_bytes >= OBJECT_BYTES:  # this limits the memory
+            tails.append(await _put(bucket, number, tail))
+            tail = Tail()
+            size_bytes = 0
+    if tail.pieces:
+        tails.append(await _put(bucket, number, tail))
+    return tails
+
+
+async def _put(bucket: Bucket, number: int, tail: Tail) -> RoundTail:
+    key = tail_key(bucket.prefix, number, os.urandom(8))
+    data = tail.SerializeToString()
+    await put_checked(bucket, key, data)
+    return RoundTail(key=key, round=number, crc=crc32c(data))
 
 
 async def put_checked(bucket: Bucket, key: str, data: bytes) -> None:
@@ -253,7 +390,8 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
         entry.tails_offset = end_offset
         return end_offset
     is_covered = before.first_round and before.tails_offset <= offset <= before.end_offset
-    if is_covered and goes_on_at(before.end_offset, before.last_leader_epoch):
+    # The tails may have further pieces of a partition that was held back, from a log that has changed since.
+    if is_covered and not before.held_since_ms and goes_on_at(before.end_offset, before.last_leader_epoch):
         entry.first_round = before.first_round
         entry.tails_offset = before.tails_offset
         return before.end_offset

@@ -77,6 +77,8 @@ class RestoredPartition:
 
     def append(self, base_offset: int, end_offset: int, data: bytes, now_ms: int) -> None:
         """Appends what is new of these batches, which are all that were between the offsets."""
+        if self.entry.held_since_ms and self.complete_below >= self.entry.end_offset:
+            return  # its leader had put these before the round held it back
         if base_offset > self.complete_below:
             raise self._incomplete()
         if end_offset > self.complete_below:
@@ -91,6 +93,7 @@ class RestoredPartition:
         end_offset = self.entry.end_offset
         if self.complete_below < end_offset and not self.entry.is_left_out:
             raise self._incomplete()
+        end_offset = max(end_offset, self.entry.consumed_offset)
         for log in self.logs:
             while (offset := log.log_end_offset) < end_offset:  # these offsets must not be given out again
                 epoch = max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)

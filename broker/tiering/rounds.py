@@ -11,6 +11,8 @@ A round continues the tails of the one before, if this broker has made both and 
 them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a round needs
 nothing older that its predecessors have given up, and a broker that was paused or deposed may still delete by its last
 one (`sweep.py`).
+
+If a partition fails an attempt, the next attempt goes on without it (`holding_back.py`).
 """
 
 from __future__ import annotations
@@ -18,10 +20,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import replace
 from random import Random
+from textwrap import shorten
 from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
@@ -30,18 +34,39 @@ from ...proto.command_pb2 import ClaimRoundCommand, Command
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
-from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse
+from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
-from ..bucket.round_objects import ROUNDS, RoundName, decode, decode_tail, encode, remove_secret, round_of_tail
+from ..bucket.round_objects import (
+    ROUNDS,
+    RoundName,
+    decode,
+    decode_tail,
+    encode,
+    image_of,
+    remove_secret,
+    round_names,
+    round_of_tail,
+)
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links, ask
 from ..replication.partitions import Partitions
 from ..replication.problems import ProblemKind
 from ..replication.streams.command_sender import Submit
-from .cuts import WAIT_MS, Cuts, RoundError, put_checked
+from ..transactions.marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from .cuts import WAIT_MS, Cuts, RoundError, put_checked, put_tails
+from .holding_back import (
+    EarlierRound,
+    delay_ties,
+    entries_of,
+    held_back_pieces,
+    names_in,
+    obstacle,
+    repeat_held_back,
+    with_tied,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -55,6 +80,8 @@ _FULL_AGAIN_ROUNDS: Final = 6
 _RETRY_MS: Final = 250
 _RETRY_MS_MAX: Final = 4_000
 _PUT_MS_MAX: Final = 300_000
+_NEVER_HELD_BACK: Final = (TRANSACTIONS_TOPIC, "_schemas")
+"""Any topic may depend on these: on the outcome of a transaction, or on the schema of its records."""
 
 
 class LastRound(NamedTuple):
@@ -65,6 +92,14 @@ class LastRound(NamedTuple):
     state: Round  # without its metadata
     full_ms: int  # the time of the full round that it continues, or its own
     offsets_sum: int
+
+
+class _Ties(NamedTuple):
+    """What a round must know to hold partitions back."""
+
+    earlier: EarlierRound
+    sets: list[TiedPartitions]
+    consumed_offsets: dict[str, int]  # by partition
 
 
 class Rounds:
@@ -107,6 +142,10 @@ class Rounds:
     def is_in_charge(self) -> bool:
         return _maker(self._metadata.image) == self._partitions.broker_id
 
+    @property
+    def _held_back(self) -> list[TiedPartitions]:
+        return [] if self.last is None else list(self.last.state.held_back)
+
     async def run(self) -> None:
         retry_ms = _RETRY_MS
         while True:
@@ -141,6 +180,8 @@ class Rounds:
         if not await self._metadata.wait_for(request.round.round, WAIT_MS):
             raise RoundError("its metadata are behind")
         await self._make_if_due()
+        if self._held_back:
+            raise RoundError(self._held_back[0].reason)
         return ForwardedResponse()
 
     async def scrub(self, random: Random) -> None:
@@ -168,6 +209,13 @@ class Rounds:
             return
         reason = self._error[:250] or "the bucket is slow"
         message = f"The cluster is not being backed up ({reason}). A restore would lose all that was written since."
+        if self._held_back and not self._error:
+            names = sorted(names_in(self._held_back))
+            reasons = "; ".join(tied.reason for tied in self._held_back)
+            message = (
+                f"The backup of {len(names)} partitions is held back ({reasons[:200]}). All others are backed up. "
+                f"A restore would lose the newest records of {shorten(', '.join(names), 150)}."
+            )
         problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
 
     # --- one round -------------------------------------------------------------------------------------------
@@ -177,50 +225,63 @@ class Rounds:
             began_ms = self._clock.monotonic_ms()
             try:
                 await self._bucket.require_own()  # the metadata then name this cluster's marker
-                self.current_ms = await self._make(self._metadata.image)
+                time_ms = await self._make(self._metadata.image)
             except KafkaError as error:
                 if not self._error:
                     logger.info("round_failed error=%s", error)
                 self._error = str(error)
                 raise
-            self._current_since_ms = began_ms
             self._error = ""
+            assert self.last is not None
+            held_since = [entry.held_since_ms for entry in self.last.state.partitions if entry.held_since_ms]
+            if held_since:
+                self.current_ms = max(self.current_ms or 0, min(held_since))
+            else:
+                self.current_ms = time_ms
+                self._current_since_ms = began_ms
 
     async def _make(self, image: MetadataImage) -> int:
-        """Makes a round if one is needed. Returns the wall time up to which the bucket has everything."""
+        """Makes a round if one is needed. Returns the wall time of the state that the bucket has."""
         leaders = _leaders(image)
         now_ms = self._clock.wall_ms()
         last = self.last if image.round_number == self._claimed else None
         is_full = last is None or self._is_full_due(last, now_ms)
         hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
         request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
+        # Most obstacles are gone after a moment, and a second attempt is cheaper than holding a partition back.
+        request.may_hold_back = bool(self._error or self._held_back)
+        obstacles = list(_leaderless(image))
+        _check_obstacles(obstacles, request)
         prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
+        obstacles += [tied for response in prepared for tied in response.obstacles]
+        _check_obstacles(obstacles, request)
         # An idle cluster ends with a full round, because only those are kept.
         is_unchanged = last is not None and last.offsets_sum == _offsets_sum(prepared) and _is_same(last.image, image)
-        if last is not None and is_unchanged and (last.name.is_full or not is_full):
+        if (
+            last is not None
+            and is_unchanged
+            and not (obstacles or self._held_back)
+            and (last.name.is_full or not is_full)
+        ):
             return now_ms
 
         now_ms = await self._cut(leaders, request)
         await self._claim(image)
-        if _epochs(self._metadata.image) != _epochs(image):
-            raise RoundError("partitions or their leaders have changed during the round")
+        obstacles += _changed(image, self._metadata.image)
+        _check_obstacles(obstacles, request)
 
-        before = Round() if last is None or is_full else last.state
+        before = None if last is None or is_full else last.state
+        state = Round(number=image.end_offset, time_ms=now_ms, topic_defaults=self._partitions.topic_defaults)
         with suppress(BucketError):  # the backup matters more
             await self._delete_abandoned_tails()
         try:
-            responses = await self._put_tails(image, before, request.cut_id)
+            image, responses = await self._fill(state, image, before, request, obstacles)
         except KafkaError:
             self._abandoned.add(image.end_offset)
-            if is_full:  # it may need more than tails can hold, for example behind a transaction that stays open
+            if is_full and self._error:  # a round that continues the last one needs less
                 self._full_from_ms = self._clock.monotonic_ms() + _FULL_AGAIN_ROUNDS * self._config.backup_interval_ms
             raise
 
-        defaults = self._partitions.topic_defaults
-        state = Round(number=image.end_offset, time_ms=now_ms, tails=before.tails, topic_defaults=defaults)
-        for response in responses:
-            state.partitions.extend(response.partitions)
-            state.tails.extend(response.tails)
         name = RoundName(self._bucket.prefix.removesuffix("/"), state.number, now_ms, is_full)
         await self._put(name, state, image)
         full_ms = now_ms if last is None or is_full else last.full_ms
@@ -272,19 +333,95 @@ class Rounds:
                     await self._bucket.delete(key)
             self._abandoned.clear()
 
-    async def _put_tails(self, image: MetadataImage, before: Round, cut_id: int) -> list[RoundResponse]:
-        entries = {(entry.topic_id, entry.partition): entry for entry in before.partitions}
-        requests = {
-            broker_id: RoundRequest(step=RoundRequest.PUT_TAIL, cut_id=cut_id, round=image.end_offset)
-            for broker_id in _leaders(image)
-        }
+    async def _fill(
+        self,
+        state: Round,
+        image: MetadataImage,
+        before: Round | None,
+        cut: RoundRequest,
+        obstacles: list[TiedPartitions],
+    ) -> tuple[MetadataImage, list[RoundResponse]]:
+        """Adds the partitions and their tails to a round. Returns its metadata, and the leaders' responses.
+
+        :param before: the round that it continues; None for a full one
+        """
+        ties = await self._list_ties(image, cut, obstacles) if obstacles else None
+        skipped = set() if ties is None else names_in(with_tied(obstacles, ties.sets))
+        cut.step = RoundRequest.PUT_TAIL
+        responses = await self._ask_leaders(image, before or Round(), cut, lambda _, name: name not in skipped)
+        for response in responses:
+            state.partitions.extend(response.partitions)
+            obstacles = [*obstacles, *response.obstacles]
+
+        if before is not None:
+            state.tails.extend(before.tails)
+        if obstacles:
+            ties = ties or await self._list_ties(image, cut, obstacles)
+            state.held_back.extend(with_tied(obstacles, ties.sets))
+            _check_obstacles(state.held_back, cut)
+            image = repeat_held_back(state, image, ties.earlier, ties.consumed_offsets)
+            if before is None:
+                pieces = held_back_pieces(self._bucket, state, ties.earlier.state)
+                state.tails.extend(await put_tails(self._bucket, state.number, pieces))
+        # These come last, so that a restore has completed the held-back partitions before it meets newer pieces.
+        for response in responses:
+            state.tails.extend(response.tails)
+        return image, responses
+
+    async def _list_ties(self, image: MetadataImage, cut: RoundRequest, obstacles: list[TiedPartitions]) -> _Ties:
+        """Finds out what depends on what since the round before.
+
+        :raises RoundError: that is not known, so no round without the obstructed partitions is sure to be consistent.
+        """
+        obstructed = names_in(obstacles)
+
+        def has_ties(topic: str, name: str) -> bool:
+            return topic in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) and name not in obstructed
+
+        try:
+            earlier = await self._earlier_round(image)
+            cut.step = RoundRequest.LIST_TIES
+            responses = await self._ask_leaders(image, earlier.state, cut, has_ties)
+            if not all(response.has_ties for response in responses):
+                raise RoundError("a broker runs an older release")
+        except KafkaError as error:
+            raise RoundError(f"{obstacles[0].reason}, and {error}") from error
+
+        ties = _Ties(earlier, [*earlier.state.held_back, *delay_ties(image)], {})
+        for response in responses:
+            ties.sets.extend(response.commits)
+            for name, offset in response.consumed_offsets.items():
+                ties.consumed_offsets[name] = max(offset, ties.consumed_offsets.get(name, 0))
+        return ties
+
+    async def _earlier_round(self, image: MetadataImage) -> EarlierRound:
+        if self.last is not None:
+            return EarlierRound(self.last.state, self.last.image)
+        keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)]
+        for name in reversed(round_names(keys)):
+            if image.recovery.offset <= name.number < image.end_offset:
+                with suppress(UnreadableObjectError):
+                    state = decode(Round, name.key, await self._bucket.get(name.key))
+                    return EarlierRound(state, image_of(state))
+        raise RoundError("there is no earlier round to take it from")
+
+    async def _ask_leaders(
+        self, image: MetadataImage, before: Round, request: RoundRequest, is_wanted: Callable[[str, str], bool]
+    ) -> list[RoundResponse]:
+        """Sends each leader the request, with a task for each of its partitions whose topic and name are wanted."""
+        entries = entries_of(before)
+        requests = {broker_id: deepcopy(request) for broker_id in _leaders(image)}
         time_slice = TimeSlice()
-        for _, partition in image.partitions():
+        for topic, partition in image.partitions():
+            name = f"{topic.name}-{partition.partition}"
+            if not is_wanted(topic.name, name):
+                continue
             assert partition.leader is not None
             topic_id = partition.topic_id.bytes
             entry = entries.get((topic_id, partition.partition))
             record = image.remote_log(partition.topic_id_partition)
             requests[partition.leader].tasks.add(
+                name=name,
                 before=entry or RoundPartition(topic_id=topic_id, partition=partition.partition),
                 objects_start=record.start_offset,
                 objects_end=record.end_offset,
@@ -350,20 +487,39 @@ def _maker(image: MetadataImage) -> BrokerId | None:
 
 
 def _leaders(image: MetadataImage) -> list[BrokerId]:
-    """Returns the brokers that lead partitions.
+    return sorted({partition.leader for _, partition in image.partitions() if partition.leader is not None})
 
-    :raises RoundError: a partition has none. Its older end would tear the transactions that it has had since.
-    """
-    leaders = set()
+
+def _leaderless(image: MetadataImage) -> Iterator[TiedPartitions]:
     for topic, partition in image.partitions():
         if partition.leader is None:
-            raise RoundError(f"{topic.name}-{partition.partition} has no leader")
-        leaders.add(partition.leader)
-    return sorted(leaders)
+            yield obstacle(f"{topic.name}-{partition.partition}", "has no leader")
 
 
-def _epochs(image: MetadataImage) -> list[tuple[object, int]]:
-    return [(partition.topic_id, partition.leader_epoch) for _, partition in image.partitions()]
+def _changed(image: MetadataImage, newer: MetadataImage) -> list[TiedPartitions]:
+    """Returns the partitions whose ends may not have come from their real leaders."""
+    names = {name for name, _, _ in _epochs(image) ^ _epochs(newer)}
+    return [obstacle(name, "was created, deleted or given a new leader during the round") for name in sorted(names)]
+
+
+def _epochs(image: MetadataImage) -> set[tuple[str, object, int]]:
+    return {
+        (f"{topic.name}-{partition.partition}", partition.topic_id, partition.leader_epoch)
+        for topic, partition in image.partitions()
+    }
+
+
+def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest) -> None:
+    """Checks that this attempt can go on without these partitions.
+
+    :raises RoundError: it cannot.
+    """
+    for tied in obstacles:
+        if not request.may_hold_back:
+            raise RoundError(tied.reason)
+        for name in tied.names:
+            if name.rpartition("-")[0] in _NEVER_HELD_BACK:
+                raise RoundError(f"{tied.reason}, and any topic may depend on {name}")
 
 
 def _is_same(image: MetadataImage, other: MetadataImage) -> bool:

@@ -162,6 +162,12 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     if missing_settings := _missing_settings(plan.round):
         print("Secrets and the settings of single brokers are not restored. Give these again if you still need them:")
         print(*missing_settings, sep="\n")
+    for entry in plan.round.partitions:
+        if entry.held_since_ms:
+            name = f"{image.topic_names[TopicId(bytes=entry.topic_id)]}-{entry.partition}"
+            print(
+                f"The backup of {name} was held back, so it lacks the records after {shown_time(entry.held_since_ms)}."
+            )
     voters = {voter for config, _ in machine.controllers for voter in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
         print(

@@ -13,8 +13,10 @@ from klamm.deploy.node.restoring import Machine
 from simulator.mutants.mutant import Change, Mutant, rewrite
 
 _NO_HOLD: Final = rewrite(CommitHold, "wait", ("while self.is_held", "while False"))
-_NO_WAIT: Final = rewrite(Cuts, "_hold", ("while hold.passed or transactions.committing()", "while False"))
-_ALL_AT_ONCE: Final = rewrite(Cuts, "take_step", (" if partition.topic == OFFSETS_TOPIC", ""))
+_NO_WAIT: Final = rewrite(
+    Cuts, "_hold", ("while hold.passed or any(map(cut.waits_for, transactions.committing()))", "while False")
+)
+_ALL_AT_ONCE: Final = rewrite(Cuts, "_take_step", (" if partition.topic == OFFSETS_TOPIC", ""))
 _LATE_OFFSETS: Final = "partition.high_watermark if partition.topic == OFFSETS_TOPIC else cut.ends[key]"
 
 

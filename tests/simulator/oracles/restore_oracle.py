@@ -20,7 +20,7 @@ from klamm.cluster.process.system_clock import SystemClock
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restoring import Machine
 from klamm.proto.bucket_pb2 import RemoteLogRecord
-from klamm.proto.identifiers import Offset, TopicPartition
+from klamm.proto.identifiers import Offset, TopicId, TopicPartition
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import read_marker
@@ -47,6 +47,7 @@ class State:
 
     records: defaultdict[TopicPartition, dict[int, Record]] = field(default_factory=lambda: defaultdict(dict))
     ends: dict[TopicPartition, int] = field(default_factory=dict)
+    held_since_ms: dict[TopicPartition, int] = field(default_factory=dict)
 
     def values(self, partition: TopicPartition) -> list[bytes]:
         return [value or b"" for _, value in self.records[partition].values()]
@@ -73,6 +74,7 @@ class RestoreOracle:
         self.aborted: set[bytes] = set()
         self.prefixes: dict[str, tuple[str, ...]] = {}  # by host: its own, and those that it has taken over
         self.complete: list[RoundName] = []  # those that were intact, and the newest, when they arrived
+        self.held_back_count = 0  # of restores
         self._seen: set[RoundName] = set()
         self._bucket.on_call = self._called
 
@@ -105,9 +107,14 @@ class RestoreOracle:
         config = self._world.broker_config(1)
         try:
             machine = Machine(bucket, [(config, disk)], [])
-            image = (await machine.restore(name.cluster_id, on_skipped=lambda _, error: reasons.append(error))).image
+            plan, image, _ = await machine.restore(name.cluster_id, on_skipped=lambda _, error: reasons.append(error))
         except RecoveryError:
             raise Breach("B14", f"{name.key} cannot be restored: {reasons}") from None
+        for entry in plan.round.partitions:
+            if entry.held_since_ms:
+                topic = image.topic_names[TopicId(bytes=entry.topic_id)]
+                state.held_since_ms[TopicPartition(topic, entry.partition)] = entry.held_since_ms
+        self.held_back_count += bool(state.held_since_ms)
         disk.power_cut(self._world.disk_random)
         manager = LogManager.open(config.log_dirs[0], node_id=config.node_id, clock=SystemClock(), file_system=disk)
         for key, log in manager.logs.items():
@@ -129,7 +136,8 @@ class RestoreOracle:
         torn = {each for one in found_in for each in one if any(other.count(each) != 1 for other in found_in)}
         require(not torn, f"the transactions {sorted(torn)} are torn")
         require(not committed & self.aborted, f"the aborted transactions {committed & self.aborted} are visible")
-        lost = [each for each, ms in self.committed_ms.items() if ms < name.time_ms and each not in committed]
+        taken_ms = max(state.held_since_ms.get(partition, name.time_ms) for partition in WRITTEN)
+        lost = [each for each, ms in self.committed_ms.items() if ms < taken_ms and each not in committed]
         require(not lost, f"the transactions {lost} are lost, which were committed before it")
         last = {
             value.split(b"-")[0]: (at, value) for at, (_, value) in state.records[PLAIN].items() if value in committed
@@ -138,11 +146,15 @@ class RestoreOracle:
         require(latest == {key: value for key, (_, value) in last.items()}, f"the compacted topic has {latest}: {last}")
         plain = offsets.pop(b"reader", 0)
         require(offsets == {key: at + 1 for key, (at, _) in last.items()}, f"the offsets {offsets} do not fit {last}")
-        require(not plain or plain - 1 in state.records[PLAIN], f"the committed offset {plain} is past the end")
+        is_in_gap = PLAIN in state.held_since_ms and plain <= state.ends[PLAIN]
+        require(
+            not plain or plain - 1 in state.records[PLAIN] or is_in_gap, f"the committed offset {plain} is past the end"
+        )
         delayed = {
             value for each in tuple(state.records) if each.topic.startswith("jobs") for value in state.values(each)
         }
-        lost = [each for each, ms in self.delayed_ms.items() if ms < name.time_ms and each not in delayed]
+        taken_ms = state.held_since_ms.get(TopicPartition("jobs", 0), name.time_ms)
+        lost = [each for each, ms in self.delayed_ms.items() if ms < taken_ms and each not in delayed]
         require(not lost, f"the delayed records {lost} are lost")
 
 

@@ -417,3 +417,61 @@ def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
         assert await (await it.restored()).values() == numbered(range(5))
 
     run(scenario)
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("lost_id", [1, 3], ids=["the broker that makes the rounds", "another broker"])
+def test_b14_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id: int) -> None:
+    async def scenario(it: Cluster) -> None:
+        async def transact(number: int) -> None:
+            async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers, transactional_id="x") as producer:
+                await producer.begin_transaction()
+                for topic in ("t", "tied"):
+                    await producer.send_and_wait(topic, b"%d" % number)
+                await producer.commit_transaction()
+
+        for name, broker_id in (("t", lost_id), ("tied", 2), ("unrelated", 2)):
+            await it.create(name=name, on=broker_id)
+        await as_client(it.world, transact(0))
+        await it.back_up()
+        await as_client(it.world, transact(1))
+        await it.admin(lambda admin: admin.alter_consumer_group_offsets("g", {T: 3}))
+        it.world.brokers[lost_id].kill()
+        await asyncio.sleep(30)
+        await it.write(range(3), "unrelated")
+        await asyncio.sleep(15)
+
+        other = await it.restored()
+        assert await other.values(TopicPartition("unrelated", 0)) == numbered(range(3))
+        assert await other.values(TopicPartition("tied", 0)) == {0: 0}
+        await other.write(range(7, 8))
+        assert await other.values() == {0: 0, 3: 7}  # the group does not skip the new record
+
+    run(scenario, brokers=3, retention_ms=0)
+
+
+@pytest.mark.parametrize("fits_a_tail", [True, False])
+def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
+    monkeypatch.setattr("klamm.broker.tiering.cuts.TAIL_BYTES_MAX", 9_000 if fits_a_tail else 3_000)
+
+    async def scenario(it: Cluster) -> None:
+        async def work() -> None:
+            arguments: Any = {"transactional_id": "x", "transaction_timeout_ms": 600_000}
+            async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers, **arguments) as producer:
+                await producer.begin_transaction()
+                await producer.send_and_wait("large", bytes(5_000))
+                await asyncio.sleep(45)
+                assert not it.is_behind() if fits_a_tail else "large-0" in it.is_behind()
+                it.bucket.is_down = True  # no round sees the end of the transaction
+                await producer.abort_transaction()
+
+        await it.create()
+        await it.create(name="large")
+        await it.write(range(3))
+        await as_client(it.world, work())
+        it.lose()
+        it.bucket.is_down = False
+        assert await (await it.restored()).values() == numbered(range(3))
+
+    run(scenario)

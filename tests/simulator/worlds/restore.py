@@ -184,7 +184,11 @@ class RestoreWorld:
 
     async def _create_topics(self) -> None:
         replicas = self.random.choice((2, 3))
-        topics = [NewTopic(name, 1 + (name == "plain"), replicas, {}, each) for name, each in _TOPICS.items()]
+        fragile = self.random.choice((None, *_TOPICS))  # it has no leader while its broker is away, and is held back
+        topics = [
+            NewTopic(name, 1 + (name == "plain"), 1 if name == fragile else replicas, {}, settings)
+            for name, settings in _TOPICS.items()
+        ]
         await create_topics(self.world.bootstrap_servers, topics)
         async with AsyncAdmin(bootstrap_servers=self.world.bootstrap_servers) as admin:
             await admin.ensure_delays("jobs")
@@ -250,7 +254,7 @@ class RestoreWorld:
         {"kill": node.kill, "stop": node.request_stop, "pause": node.pause}.get(kind, lambda: None)()
         for way in ways if kind == "cut" else ():
             world.network.cut(*way)
-        await asyncio.sleep(random.choice((0.3, 2.0)))
+        await asyncio.sleep(random.choice((0.3, 2.0, 6.0)))
         self.bucket.is_down = False
         node.resume()
         world.network.reconnect(ways)

@@ -1,0 +1,128 @@
+"""Lets a round go on without the partitions that cannot be backed up now, such as one without a leader.
+
+Such a partition is *held back*: the round repeats what the round before had of it. That is consistent only if the
+partitions that are *tied* to it are held back too (rule B14). Partitions are tied
+
+    by a transaction that has committed since the round before, which would otherwise be torn
+    by delays: a record that has left an inbox or a ladder must be in its topic
+    by having been held back together, because their ties from that time still count
+
+Groups may have consumed more of a partition than the round has. The round notes how much, and a restore leaves a gap up
+to there. Otherwise those groups would skip the new records that get these offsets.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from ...cluster.delay_topics import target_of
+from ...cluster.image import MetadataImage
+from ...proto.rounds_pb2 import Round, RoundPartition, Tail, TiedPartitions
+from ..bucket.round_objects import decode_tail
+from ..bucket.store import Store
+from ..log.segments.segment import RELATIVE_OFFSET_MAX
+from ..replication.leader_replica import PartitionKey
+
+
+class EarlierRound(NamedTuple):
+    """The newest round in the bucket, with its metadata."""
+
+    state: Round
+    image: MetadataImage
+
+
+def obstacle(name: str, problem: str) -> TiedPartitions:
+    """Describes why one partition cannot be backed up."""
+    return TiedPartitions(names=[name], reason=f"{name} {problem}")
+
+
+def names_in(sets: Iterable[TiedPartitions]) -> set[str]:
+    return {name for tied in sets for name in tied.names}
+
+
+def entries_of(state: Round) -> dict[PartitionKey, RoundPartition]:
+    return {(entry.topic_id, entry.partition): entry for entry in state.partitions}
+
+
+def delay_ties(image: MetadataImage) -> Iterator[TiedPartitions]:
+    """Yields the partitions of each inbox and ladder, together with those of its topic."""
+    for name, topic in image.topics.items():
+        target = image.topics.get(target_of(image, name) or "")
+        if target is not None:
+            names = [f"{tied.name}-{number}" for tied in (topic, target) for number in range(len(tied.partitions))]
+            yield TiedPartitions(names=names)
+
+
+def with_tied(obstacles: Sequence[TiedPartitions], ties: Iterable[TiedPartitions]) -> list[TiedPartitions]:
+    """Extends the obstacles by all that is tied to them, however indirectly. No partition is returned twice."""
+    neighbors: defaultdict[str, set[str]] = defaultdict(set)
+    for tied in (*obstacles, *ties):
+        for name in tied.names:
+            neighbors[name].add(tied.names[0])
+            neighbors[tied.names[0]].add(name)
+
+    held_back = []
+    for cause in obstacles:
+        names = []
+        pending = list(cause.names)
+        while pending:
+            name = pending.pop()
+            if name in neighbors:
+                names.append(name)
+                pending += neighbors.pop(name)
+        if names:
+            held_back.append(TiedPartitions(names=sorted(names), reason=cause.reason))
+    return held_back
+
+
+def repeat_held_back(
+    state: Round, image: MetadataImage, earlier: EarlierRound, consumed_offsets: Mapping[str, int]
+) -> MetadataImage:
+    """Gives the partitions in `state.held_back` their earlier entries. Returns the metadata with their earlier objects.
+
+    A partition that is newer than the earlier round is empty.
+    """
+    names = names_in(state.held_back)
+    entries = entries_of(state)
+    earlier_entries = entries_of(earlier.state)
+    remote_logs = dict(image.remote_logs)
+    for topic, partition in image.partitions():
+        name = f"{topic.name}-{partition.partition}"
+        if name not in names:
+            continue
+        key = partition.topic_id.bytes, partition.partition
+        entry = entries.get(key) or state.partitions.add()
+        entry.CopyFrom(earlier_entries.get(key) or RoundPartition(topic_id=key[0], partition=key[1]))
+        entry.held_since_ms = entry.held_since_ms or earlier.state.time_ms
+        # A client can commit any number, and a restore must be able to fill the gap.
+        consumed_offset = min(consumed_offsets.get(name, 0), entry.end_offset + RELATIVE_OFFSET_MAX)
+        entry.consumed_offset = max(entry.consumed_offset, consumed_offset)
+
+        remote_logs.pop(partition.topic_id_partition, None)
+        if (record := earlier.image.remote_logs.get(partition.topic_id_partition)) is not None:
+            remote_logs[partition.topic_id_partition] = record
+    return replace(image, remote_logs=remote_logs)
+
+
+async def held_back_pieces(store: Store, state: Round, earlier: Round) -> AsyncIterator[Tail.Piece]:
+    """Yields what the earlier tails have of the partitions that are held back, so that a full round can copy it.
+
+    :raises BucketError: a tail cannot be read.
+    """
+    incomplete = {
+        key: entry
+        for key, entry in entries_of(state).items()
+        if entry.held_since_ms and entry.tails_offset < entry.end_offset
+    }
+    for tail in earlier.tails:
+        if not any(entry.first_round <= tail.round for entry in incomplete.values()):
+            continue
+        for piece in decode_tail(tail, await store.get(tail.key)).pieces:
+            key = piece.topic_id, piece.partition
+            if key in incomplete and incomplete[key].first_round <= tail.round:
+                yield piece
+                if piece.end_offset >= incomplete[key].end_offset:
+                    del incomplete[key]
