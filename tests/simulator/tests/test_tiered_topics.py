@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from random import Random
 from typing import Any, Final
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from klamm.broker.bucket.object_list import read_unlisted_footer
@@ -519,7 +519,7 @@ def test_b5_a_recovery_remembers_the_deletion_of_records_that_were_never_uploade
 
 
 @pytest.mark.parametrize("kind", ["look-up", "fetch", "queue"])
-def test_downloads_keep_to_the_quota_of_their_client(kind: str) -> None:
+def test_downloads_keep_to_the_quota_of_their_client(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async def read_old_records(it: Tiered) -> None:
         settings: Any = {"bootstrap_servers": it.world.bootstrap_servers}
         if kind == "look-up":
@@ -529,8 +529,11 @@ def test_downloads_keep_to_the_quota_of_their_client(kind: str) -> None:
         elif kind == "fetch":
             await it.read()
         else:
+            thread = Mock(loop=it.world.loop, is_inherited=False)
+            monkeypatch.setattr("klamm.client.share.runtime.loop_thread", lambda: thread)
+            monkeypatch.setattr("klamm.client.share.runtime._open", set())
             async with AsyncShareConsumer("t", group_id="g", **settings) as worker:
-                await worker.poll(5_000)
+                assert await worker.poll(30_000) is not None
 
     async def scenario(it: Tiered) -> None:
         await it.write(30)

@@ -120,6 +120,7 @@ class RestoreWorld:
         self.cluster_id = ""
         self.fault_count = 0
         self.clients: list[Process] = []
+        self._fragile = self.random.choice((None, *_TOPICS))  # the topic with only one replica
         self._numbers = itertools.count(1)
         self._began_s = world.loop.now_s
 
@@ -155,18 +156,33 @@ class RestoreWorld:
         while not all(each.done() for each in world.tasks):
             await self._watch(0.2)
         self.bucket.heal()
-        count = len(self.oracle.complete) + 5
-        for _ in range(300):
-            if len(self.oracle.complete) < count:
-                await self._watch(0.1)
-        if len(self.oracle.complete) < count:
-            raise Breach("B14", f"after the last fault, no round is made: {rounds_of(world)._error}")
+        await self._await_rounds(5, "after the last fault")
+        if self._fragile is not None:
+            await self._lose_leader(self._fragile)
         if random.random() < 0.3:
             rehearsal = world.loop.create_task(self._rehearse())
             while not rehearsal.done():
                 await self._watch(0.1)
             rehearsal.result()
         await self._lose_all_disks()
+
+    async def _await_rounds(self, more: int, when: str) -> None:
+        count = len(self.oracle.complete) + more
+        for _ in range(300):
+            if len(self.oracle.complete) >= count:
+                return
+            await self._watch(0.1)
+        raise Breach("B14", f"{when}, no round is made: {rounds_of(self.world)._error}")
+
+    async def _lose_leader(self, topic: str) -> None:
+        """Rounds must go on, and stay consistent, while a partition has no leader and after it is back."""
+        image = rounds_of(self.world)._metadata.image
+        node = self.world.brokers[image.topics[topic].partitions[0].replicas[0]]
+        self.world.transcript.note(f"fault kill {node.name}, which has the only replica of {topic}")
+        node.kill()
+        await self._await_rounds(3, f"while {topic} has no leader")
+        node.start()
+        await self._await_rounds(3, f"after {topic} has a leader again")
 
     async def _watch(self, duration_s: float) -> None:
         ends_s = self.world.loop.now_s + duration_s
@@ -184,9 +200,8 @@ class RestoreWorld:
 
     async def _create_topics(self) -> None:
         replicas = self.random.choice((2, 3))
-        fragile = self.random.choice((None, *_TOPICS))  # it has no leader while its broker is away, and is held back
         topics = [
-            NewTopic(name, 1 + (name == "plain"), 1 if name == fragile else replicas, {}, settings)
+            NewTopic(name, 1 + (name == "plain"), 1 if name == self._fragile else replicas, {}, settings)
             for name, settings in _TOPICS.items()
         ]
         await create_topics(self.world.bootstrap_servers, topics)
@@ -254,7 +269,7 @@ class RestoreWorld:
         {"kill": node.kill, "stop": node.request_stop, "pause": node.pause}.get(kind, lambda: None)()
         for way in ways if kind == "cut" else ():
             world.network.cut(*way)
-        await asyncio.sleep(random.choice((0.3, 2.0, 6.0)))
+        await asyncio.sleep(random.choice((0.3, 2.0)))
         self.bucket.is_down = False
         node.resume()
         world.network.reconnect(ways)
