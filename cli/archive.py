@@ -245,6 +245,8 @@ def _restore_backup(
         say(
             f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
         )
+    for warning in restored.unknown_authors:
+        say(warning)
     if restored.settings_refused:
         say("\n  ".join(("The cluster has refused these settings of the backup:", *restored.settings_refused)))
     if restored.settings_left_out:

@@ -1,6 +1,7 @@
 """The settings of a job queue, and their defaults. Commands import them without loading gRPC."""
 
 import re
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 START: Final = "share.auto.offset.reset"
@@ -14,6 +15,8 @@ COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
 TOPICS: Final = "share.queue.topics"
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 """A setting of topics."""
+AUTHOR_SUFFIX: Final = ".author"
+"""With this suffix, a setting's name is the key of the user who has set it."""
 
 DEFAULTS: Final = {
     START: "earliest",
@@ -29,3 +32,32 @@ DEFAULTS: Final = {
 def dead_letter_topic_of(queue: str) -> str:
     """Returns the name of the dead-letter topic that a queue gets by default."""
     return f"dlq.{re.sub('[^a-zA-Z0-9._-]', '-', queue)}"
+
+
+def author_keys(names: Iterable[str]) -> list[str]:
+    """Returns the keys by which to ask for the authors of these settings. Brokers describe them only on request."""
+    return [name + AUTHOR_SUFFIX for name in names]
+
+
+def safe_to_copy(settings: Mapping[str, str]) -> dict[str, str]:
+    """Returns a group's settings and their authors, without those that would lend the rights of whoever copies them.
+
+    Apache Kafka and older backups do not know the authors.
+    """
+    unknown = {name for name, value in settings.items() if value and name + AUTHOR_SUFFIX not in settings}
+    left_out = unknown & {COPY_RECORD, TOPICS}
+    if DEAD_LETTER_TOPIC in unknown:
+        left_out.add(COPY_RECORD)
+    return {key: value for key, value in settings.items() if key.removesuffix(AUTHOR_SUFFIX) not in left_out}
+
+
+def unknown_author_warning(group: str, settings: Mapping[str, str]) -> str:
+    """Returns a message for the user if `safe_to_copy` leaves settings out, otherwise ""."""
+    kept = safe_to_copy(settings)
+    pairs = [f"{name}={settings[name]}" for name in (COPY_RECORD, TOPICS) if name in settings and name not in kept]
+    if not pairs:
+        return ""
+    return (
+        f"The group {group} did not get {' and '.join(pairs)}, because it is not known who set it up. Its dead letters "
+        "may have no copies of the jobs. Check its settings, and add the missing ones with klamm configs alter --group."
+    )

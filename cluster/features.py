@@ -21,5 +21,7 @@ REPLACEABLE_SECRET_VERSION: Final = 34
 """From this level on, the cluster's secret can be replaced, and login tokens are signed with the cluster's id."""
 QUEUE_TOPICS_VERSION: Final = 34
 """From this level on, groups can have the setting share.queue.topics."""
+COPIED_AUTHORS_VERSION: Final = 34
+"""From this level on, an administrator can name the author of a group's setting, and a start by time has an author."""
 METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

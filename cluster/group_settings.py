@@ -36,9 +36,12 @@ DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
 QUEUE_TOPICS: Final = "share.queue.topics"
-AUTHOR_KEYS: Final = {name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS)}
+SHARE_START: Final = "share.auto.offset.reset"
+AUTHOR_KEYS: Final = {
+    name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS, SHARE_START)
+}
 """Brokers act on these settings with the rights of the user who has set them. The controllers store that user under a
-second key, which clients can neither see nor change."""
+second key, which is described only on request, and which only an administrator can set."""
 
 BrokerValues = Mapping[str, Any]
 """The typed values of a broker's settings, by their names. Those that it does not declare are missing."""
@@ -57,6 +60,13 @@ class Author(NamedTuple):
     def decode(cls, text: str) -> Author:
         host, _, principal = text.partition(" ")
         return cls(principal, host)
+
+
+def has_author(name: str, value: str | None) -> bool:
+    """Returns True if brokers work in a user's name because of this value. A start by time can need a download."""
+    if not value or name not in AUTHOR_KEYS:
+        return False
+    return name != SHARE_START or value.strip().startswith("by_duration")
 
 
 class Limit(NamedTuple):
@@ -218,13 +228,14 @@ class GroupSettings:
     share_assignment_interval_ms: int = _assignment_interval("share")
     share_assignor_offload_enable: bool = _assignor_offload("share")
     share_auto_offset_reset: str = _group_setting(
-        "share.auto.offset.reset",
+        SHARE_START,
         ValueType("string", _offset_reset),
         default="latest",
         has_broker_default=False,
         doc="Where a share group begins to read a partition: `latest`, `earliest`, or an age, as in "
         "`by_duration:PT1H`.",
     )
+    share_auto_offset_reset_author: Author
     share_delivery_count_limit: int = _group_setting(
         "share.delivery.count.limit",
         integer(minimum=1),

@@ -55,6 +55,7 @@ class Copier:
     def __init__(
         self, migration: Migration, on_event: Callable[[str], None], on_progress: Callable[[Progress], None]
     ) -> None:
+        self._warnings: set[str] = set()
         self.problems: dict[str, str] = {}
         self.progress = Progress()
         self._migration = migration
@@ -261,7 +262,7 @@ class Copier:
         ends = {name: copy.end for name, copy in self._copies.items() if not copy.note.stopped}
         self._attempt("ACLs", self._follow_acls)
         self._attempt("schemas", self._copy_schemas)
-        self._attempt("settings of groups", lambda: copy_group_settings(migration))
+        self._attempt("settings of groups", lambda: copy_group_settings(migration, self._warn_once))
         self._attempt("groups", lambda: self._groups.copy(ends))
 
     def _start(self, work: Callable[[], None]) -> None:
@@ -308,6 +309,11 @@ class Copier:
             self._report(what, work() or "")
         except (KafkaError, RegistryError) as error:
             self._report(what, str(error))
+
+    def _warn_once(self, warning: str) -> None:
+        if warning not in self._warnings:
+            self._warnings.add(warning)
+            self._on_event(warning)
 
     def _report(self, what: str, problem: str) -> None:
         if problem and problem != self.problems.get(what):

@@ -6,8 +6,9 @@ would be out of range, and a smaller one would make the group read records twice
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
+from ..client.queue_settings import safe_to_copy, unknown_author_warning
 from ..client.structs import ConfigResource, ConfigResourceType, OffsetAndMetadata
 from ..cluster.group_settings import AUTHOR_KEYS
 from ..proto.errors import KafkaError, NonEmptyGroupError
@@ -94,7 +95,7 @@ class GroupCopy:
 
 
 def group_settings(migration: Migration) -> dict[str, dict[str, str]]:
-    """Returns the settings of the source's groups, without those that only a cluster itself may set."""
+    """Returns the settings of the source's groups, without their authors."""
     by_group = migration.source.patiently(migration.source.group_settings)
     return {
         group: {key: value for key, value in settings.items() if key not in AUTHOR_KEYS.values()}
@@ -102,9 +103,12 @@ def group_settings(migration: Migration) -> dict[str, dict[str, str]]:
     }
 
 
-def copy_group_settings(migration: Migration) -> str:
-    """Copies the settings of the groups that have none on Klamm. Returns what Klamm has refused, or ""."""
-    theirs = group_settings(migration)
+def copy_group_settings(migration: Migration, warn: Callable[[str], object]) -> str:
+    """Copies the settings of the groups that have none on Klamm, with their authors.
+
+    Returns what Klamm has refused, or "".
+    """
+    theirs = migration.source.patiently(migration.source.group_settings)
     if not theirs:
         return ""
     admin = migration.target.admin
@@ -112,7 +116,9 @@ def copy_group_settings(migration: Migration) -> str:
     refusals = []
     for group in sorted(theirs.keys() - configured):
         try:
-            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, theirs[group])])
+            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, safe_to_copy(theirs[group]))])
+            if warning := unknown_author_warning(group, theirs[group]):
+                warn(warning)
         except KafkaError as error:
             refusals.append(str(error))
     return "; ".join(refusals)

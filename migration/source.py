@@ -37,6 +37,7 @@ from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
 from ..client.admin.security import ClientQuota
+from ..client.queue_settings import author_keys
 from ..client.security import OAUTHBEARER
 from ..client.structs import EARLIEST, LATEST, BrokerAddress, ConfigResourceType, OffsetAndMetadata
 from ..kafka_client.client_settings import ClientSettings
@@ -342,11 +343,18 @@ class Source:
         return topics
 
     def group_settings(self) -> dict[str, dict[str, str]]:
-        """Returns what is set on each group. Kafka can list that from 4.1 on (KIP-1142)."""
+        """Returns what is set on each group, and by whom. Kafka can list that from 4.1 on (KIP-1142)."""
         request = _build(ListConfigResourcesRequest, resource_types=(int(ConfigResourceType.GROUP),))
         listed = self._ask_any(request).config_resources if self._serves(request) else ()
+        groups = [resource.resource_name for resource in listed]
+        names = sorted({name for own in self._own_group_settings(groups).values() for name in own})
+        return self._own_group_settings(groups, (*names, *author_keys(names)))
+
+    def _own_group_settings(
+        self, groups: Sequence[str], keys: tuple[str, ...] | None = None
+    ) -> dict[str, dict[str, str]]:
         by_group = {}
-        for result in self._configs(ConfigResourceType.GROUP, [resource.resource_name for resource in listed]):
+        for result in self._configs(ConfigResourceType.GROUP, groups, keys):
             about = f"the settings of group {result.resource_name!r} at the source"
             self._check(result, about, Operation.DESCRIBE_CONFIGS, result.resource_name)
             by_group[result.resource_name] = {
@@ -407,10 +415,12 @@ class Source:
         versions = {api.api_key: api.max_version for api in self._ask_any(ApiVersionsRequest()).api_keys}
         return bool(versions.get(request.__api_key__, -1) >= request.__version__)
 
-    def _configs(self, kind: ConfigResourceType, names: Sequence[str]) -> Iterable[Any]:
+    def _configs(
+        self, kind: ConfigResourceType, names: Sequence[str], keys: tuple[str, ...] | None = None
+    ) -> Iterable[Any]:
         for start in range(0, len(names), _RESOURCES_PER_REQUEST):
             resources = tuple(
-                _build(DescribeConfigsResource, resource_type=int(kind), resource_name=name, configuration_keys=None)
+                _build(DescribeConfigsResource, resource_type=int(kind), resource_name=name, configuration_keys=keys)
                 for name in names[start : start + _RESOURCES_PER_REQUEST]
             )
             yield from self._ask_any(DescribeConfigsRequest(resources=resources)).results

@@ -15,7 +15,14 @@ from typing import Any, Final
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import is_dynamic, scope_error, split_key
-from ...cluster.group_settings import GROUP_CONFIG_KEYS, INTERNAL_GROUP_KEYS, BrokerValues, GroupSettings
+from ...cluster.group_settings import (
+    AUTHOR_KEYS,
+    GROUP_CONFIG_KEYS,
+    INTERNAL_GROUP_KEYS,
+    BrokerValues,
+    GroupSettings,
+    has_author,
+)
 from ...cluster.image import MetadataImage
 from ...cluster.records import (
     CONFIG_RESOURCE_BROKER,
@@ -89,6 +96,8 @@ class ConfigDescriber:
             configs = self._broker_configs(image, name)
         elif resource_type == CONFIG_RESOURCE_GROUP:
             configs = self._group_configs(image, name)
+            if keys:  # tools that write back all that they have read must not get the authors
+                configs = [*configs, *_authors(image.group_overrides(name))]
         elif resource_type == CONFIG_RESOURCE_BROKER_LOGGER:
             configs = _logger_configs(self.log_levels())
         else:
@@ -302,6 +311,16 @@ def _without_secret(config: DescribedConfig) -> DescribedConfig:
         return config
     synonyms = tuple(replace(synonym, value=None) for synonym in config.synonyms)
     return replace(config, value=None, synonyms=synonyms, is_sensitive=True)
+
+
+def _authors(overrides: Mapping[str, str]) -> Iterable[DescribedConfig]:
+    """Describes who has set a group's settings. The value is empty if no client has."""
+    for name, key in AUTHOR_KEYS.items():
+        if has_author(name, overrides.get(name)):
+            documentation = f"The address and the user that have set {name}."
+            yield DescribedConfig(
+                key, overrides.get(key, ""), ConfigSource.GROUP, "string", documentation, read_only=True
+            )
 
 
 def _logger_configs(levels: Mapping[str, str]) -> Iterable[DescribedConfig]:

@@ -8,6 +8,7 @@ from ...cluster.features import QUEUE_TOPICS_VERSION
 from ...cluster.group_settings import queue_topics
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.records.batch import Buffer
+from ..bucket.downloading import Requester
 from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity
 
@@ -50,3 +51,9 @@ class Authors:
             user = ClientIdentity(author.principal).user
             await self._quotas.admit_produce(user, "", self, len(batch))
         return batch
+
+
+def requester_for(author: Author) -> Requester:
+    """Returns the client that pays for what the broker downloads in an author's name."""
+    identity = ClientIdentity(author.principal, author.host)
+    return Requester(identity.owner, identity.user, "")

@@ -32,6 +32,7 @@ from ...proto.errors import (
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
+from .authors import requester_for
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
 from .share_reader import read_copies
@@ -173,6 +174,7 @@ class DeadLetterWriter:
 
     async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
         settings = self._settings()
+        requester = requester_for(settings.errors_deadletterqueue_copy_record_enable_author)
         wants_copies = settings.errors_deadletterqueue_copy_record_enable
         authors = (
             settings.errors_deadletterqueue_topic_name_author,
@@ -186,7 +188,9 @@ class DeadLetterWriter:
                 if wants_copies and offset not in copies:
                     may_copy = all(self._authors.may(author, Operation.READ, self._origin.topic) for author in authors)
                     copies = (
-                        await read_copies(self._forwarder, self._partition, offset, last_offset, self._timeout_ms)
+                        await read_copies(
+                            self._forwarder, self._partition, offset, last_offset, self._timeout_ms, requester
+                        )
                         if may_copy
                         else {offset: _NOT_READABLE}
                     )

@@ -11,6 +11,7 @@ from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
 from ..log.log_config import LogConfig
 from ..replication.partition_request import LATEST_TIMESTAMP
+from .authors import requester_for
 from .snapshot_codec import decode_snapshot
 from .state_requests import partition_of, progress_message
 
@@ -31,21 +32,22 @@ class LeaderAnswers:
 
     async def start(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         """Returns the offset of the first record that belongs to the group; the end of the log if there is none yet."""
-        start_offset = await self._start(partition_of(request), request)
+        start_offset = await self._start(group_id, partition_of(request), request)
         return SharePartitionResponse(error_code=start_offset) if isinstance(start_offset, ErrorCode) else start_offset
 
     async def _start(
-        self, partition: TopicIdPartition, request: SharePartitionRequest
+        self, group_id: str, partition: TopicIdPartition, request: SharePartitionRequest
     ) -> SharePartitionResponse | ErrorCode:
         name = self._image().topic_names.get(partition.topic_id)
         if name is None:
             return ErrorCode.UNKNOWN_TOPIC_ID
         named = TopicPartition(name, partition.partition)
         replicas = self._replicas
+        requester = requester_for(self._manager.context.settings(group_id).share_auto_offset_reset_author)
         offsets: list[int | None] = []
         # Read the end first, so that a record appended during the timestamp search comes after it.
         for timestamp in dict.fromkeys((min(request.timestamp, LATEST_TIMESTAMP), request.timestamp)):
-            outcome = await replicas.list_offset(named, timestamp, None, request.read_committed)
+            outcome = await replicas.list_offset(named, timestamp, None, request.read_committed, requester=requester)
             if outcome.error is not ErrorCode.NONE:
                 return outcome.error
             offsets.append(outcome.offset)

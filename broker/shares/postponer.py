@@ -19,6 +19,7 @@ from ...proto.identifiers import TopicIdPartition
 from ...proto.records_pb2 import Record
 from ..delays.ladder import RETRY_FLAG, STEP_BYTES, batch_of, level_for
 from ..delays.retry_copy import BYTES_MAX, retry_body
+from .authors import requester_for
 from .share_reader import read_copies
 
 if TYPE_CHECKING:
@@ -140,7 +141,9 @@ class Postponer:
         try:
             for offset, (attempts, due_ms) in jobs.items():
                 if offset not in records:
-                    records = await read_copies(context.forwarder, partition, offset, last_offset, self._timeout_ms)
+                    records = await read_copies(
+                        context.forwarder, partition, offset, last_offset, self._timeout_ms, requester_for(author)
+                    )
                 job = records[offset]
                 body = None if isinstance(job, str) else retry_body(job, self._group_id, attempts, due_ms)
                 if ladder is None or body is None or len(body) + _FRAME_BYTES > bytes_max:

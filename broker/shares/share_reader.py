@@ -14,7 +14,7 @@ from ...proto.identifiers import Offset
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import Buffer, RecordBatchHeader, batches
 from ...proto.records_pb2 import ReadRequest, Record
-from ..bucket.downloading import BROKER, Requester
+from ..bucket.downloading import Requester
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
@@ -150,7 +150,7 @@ async def read_copies(
     offset: int,
     last_offset: int,
     timeout_ms: int,
-    requester: Requester = BROKER,
+    requester: Requester,
 ) -> dict[int, Record | str]:
     """Returns the decoded records from this offset on, at least that one; for each that is missing, the reason."""
     if offset < partition.start_offset:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from ...proto.command_pb2 import ALTER_CONFIG_DELETE, AlterConfigsResource, Command
+from ...proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET, AlterableConfig, AlterConfigsResource, Command
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ..delay_topics import target_name
 from ..dynamic_keys import is_of_security
-from ..group_settings import DEAD_LETTER_TOPIC, QUEUE_TOPICS, queue_topics
+from ..group_settings import AUTHOR_KEYS, DEAD_LETTER_TOPIC, QUEUE_TOPICS, queue_topics
 from ..image import MetadataImage
 from ..records import (
     CONFIG_RESOURCE_BROKER,
@@ -71,6 +71,8 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
         yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
+            if names_author(resource, config):
+                yield FurtherRight(*on_cluster, "To name the author of a setting, you need Alter on the cluster")
             if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
                 refusal = "To name a dead-letter topic, you need Write on it"
                 yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)
@@ -78,6 +80,12 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
                 refusal = f"To list a topic in {QUEUE_TOPICS}, you need Write on it"
                 for topic in queue_topics(resource.resource_name, config.value):
                     yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, topic, refusal)
+
+
+def names_author(resource: AlterConfigsResource, config: AlterableConfig) -> bool:
+    """Returns True if a change names the author of a group's setting, as a copy from another cluster does."""
+    is_set_on_group = resource.resource_type == CONFIG_RESOURCE_GROUP and config.operation == ALTER_CONFIG_SET
+    return is_set_on_group and config.name in AUTHOR_KEYS.values()
 
 
 def name_replaced_settings(command: Command, image: MetadataImage) -> None:

@@ -14,8 +14,16 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.features import METADATA_VERSION, QUEUE_TOPICS_VERSION
-from ...cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, QUEUE_TOPICS, Author
+from ...cluster.features import COPIED_AUTHORS_VERSION, METADATA_VERSION, QUEUE_TOPICS_VERSION
+from ...cluster.group_settings import (
+    AUTHOR_KEYS,
+    GROUP_CONFIG_KEYS,
+    GROUPS_WITH_SETTINGS_MAX,
+    QUEUE_TOPICS,
+    SHARE_START,
+    Author,
+    has_author,
+)
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE
 from ...cluster.records import (
@@ -27,6 +35,7 @@ from ...cluster.records import (
     config_record,
 )
 from ...cluster.remote_log import tiering_error
+from ...cluster.security.settings_access import names_author
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -56,6 +65,9 @@ _NAME_LENGTH_MAX: Final = 1_000
 _NO_CLIENT_METRICS: Final = ItemError(
     ErrorCode.INVALID_REQUEST,
     "Klamm does not collect metrics from clients (KIP-714), so it has no subscriptions to client metrics.",
+)
+_NO_COPIED_AUTHORS: Final = ItemError(
+    ErrorCode.INVALID_CONFIG, "To copy a group's settings with their authors, first run: klamm features upgrade"
 )
 _SCOPES: Final[Mapping[int, str]] = {CONFIG_RESOURCE_TOPIC: "topic", CONFIG_RESOURCE_GROUP: "group"}
 
@@ -142,20 +154,27 @@ def _changes(
     if error is not None:
         return error
     stored = image.configs.get(key, {})
+    has_copied_authors = image.metadata_version >= COPIED_AUTHORS_VERSION
     wanted: dict[str, str | None] = {}
     for config in resource.configs:
         if config.name in wanted:
             return ItemError(ErrorCode.INVALID_REQUEST, f"configuration {config.name!r} is named more than once")
-        value = _new_value(resource, config, stored, key_check)
+        if names_author(resource, config):
+            value: str | ItemError | None = config.value if has_copied_authors else _NO_COPIED_AUTHORS
+        else:
+            value = _new_value(resource, config, stored, key_check)
         if isinstance(value, ItemError):
             return value
         wanted[config.name] = value
     if resource.replace:
         wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF})  # no copy is promoted by accident
     for name, author_key in AUTHOR_KEYS.items():
-        wanted.pop(author_key, None)  # it changes only with its setting
-        if name in wanted:
-            wanted[author_key] = author.encode() if wanted[name] and author.principal else None
+        copied_author = wanted.pop(author_key, None)  # it changes only with its setting
+        if name in wanted and (name != SHARE_START or has_copied_authors):
+            encoded = author.encode() if author.principal else ""
+            if copied_author is not None:  # `further_rights` has asked for Alter on the cluster
+                encoded = copied_author
+            wanted[author_key] = encoded if encoded and has_author(name, wanted[name]) else None
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
         problem = conflict(after) or binding_error(resource.resource_name, stored, after)

@@ -26,6 +26,7 @@ class Restored:
     manifest_damage: str | None = None
     may_lack_deletions: list[str] = field(default_factory=list)  # compacted topics in which deleted keys may be back
     expired: list[str] = field(default_factory=list)  # topics whose retention deletes records of the backup, or has
+    unknown_authors: list[str] = field(default_factory=list)  # a message for each group that has lost settings by that
     settings_refused: list[str] = field(default_factory=list)  # whose settings the cluster has not taken, and why
     groups_refused: list[str] = field(default_factory=list)  # share groups that could not be changed, and why
     settings_left_out: dict[str, str] = field(default_factory=dict)  # cluster-wide ones that this cluster has not

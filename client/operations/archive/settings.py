@@ -7,6 +7,7 @@ from typing import Final
 
 from ....proto.errors import KafkaError, KafkaTimeoutError
 from ...admin import AsyncAdmin
+from ...queue_settings import author_keys, safe_to_copy, unknown_author_warning
 from ...structs import ConfigResource, ConfigResourceType
 from .archive import Manifest
 from .restored import Restored
@@ -23,15 +24,21 @@ async def read_topic_settings(admin: AsyncAdmin, topic: str) -> dict[str, str]:
 
 
 async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]:
-    """Returns the settings that are set on each group, by group id.
+    """Returns the settings that are set on each group and their authors, by group id.
 
     :raises GroupAuthorizationFailedError: the user may not see those of a group
     """
     resources = await admin.list_config_resources([ConfigResourceType.GROUP])
-    settings = {}
+    settings: dict[str, dict[str, str]] = {}
     for start in range(0, len(resources), _RESOURCES_A_REQUEST):
         described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])
+        # Values and authors must come from one response, or a value could get the author of its successor.
+        with_authors = []
         for resource, entries in described.items():
+            names = [entry.name for entry in entries if entry.source == "GROUP"]
+            keys = dict.fromkeys((*names, *author_keys(names)))
+            with_authors.append(ConfigResource(ConfigResourceType.GROUP, resource.name, keys))
+        for resource, entries in (await admin.describe_configs(with_authors)).items():
             settings[resource.name] = {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
     return {name: own for name, own in settings.items() if own}
 
@@ -51,7 +58,9 @@ async def restore_settings(admin: AsyncAdmin, manifest: Manifest, restored: Rest
     saved = manifest.group_settings
     there = await admin.list_config_resources([ConfigResourceType.GROUP]) if saved else []
     for name in sorted(saved.keys() - {resource.name for resource in there}):
-        await _try_to_set(admin, ConfigResource(ConfigResourceType.GROUP, name, saved[name]), restored)
+        await _try_to_set(admin, ConfigResource(ConfigResourceType.GROUP, name, safe_to_copy(saved[name])), restored)
+        if warning := unknown_author_warning(name, saved[name]):
+            restored.unknown_authors.append(warning)
 
 
 async def _try_to_set(admin: AsyncAdmin, resource: ConfigResource, restored: Restored) -> None:

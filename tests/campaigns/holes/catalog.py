@@ -388,7 +388,7 @@ OF_KLAMM: Final = (
         "test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged",
         "controller/decisions/configs.py",
         "wanted.pop(author_key, None)",
-        "pass",
+        "wanted.get(author_key)",
     ),
     Hole(
         "test_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it",

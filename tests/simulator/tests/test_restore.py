@@ -9,13 +9,23 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic
+from klamm.client import (
+    AsyncAdmin,
+    AsyncConsumer,
+    AsyncProducer,
+    ConfigResource,
+    KafkaConfigurationError,
+    KafkaError,
+    NewTopic,
+)
 from klamm.client import TopicPartition as Partition
 from klamm.client.operations.archive import archive as archiving
 from klamm.client.operations.archive import restore as restoring
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.archive.settings import read_group_settings
+from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TAKES_DEAD_LETTERS, TOPICS, author_keys
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
 from klamm.proto.records.batch import COMPRESSION_NAMES, batches
@@ -237,5 +247,21 @@ def test_a_backup_copies_dead_letters_before_their_jobs(tmp_path: Path) -> None:
         said: list[str] = []
         await back_up(tmp_path, (), said.append, **me.settings)
         assert [each.partition(":")[0] for each in said] == ["rejected", "orders"]
+
+    run(tmp_path, test)
+
+
+def test_restored_settings_of_a_group_keep_their_authors(tmp_path: Path) -> None:
+    settings = {DEAD_LETTER_TOPIC: "dlq.ann", COPY_RECORD: "true", TOPICS: "orders", START: "by_duration:PT1H"}
+    authors = dict.fromkeys(author_keys(settings), "10.0.0.1 User:ann")
+
+    async def test(me: Operator) -> None:
+        await me.admin.create_topics([NewTopic("dlq.ann", 1, 1, topic_configs={TAKES_DEAD_LETTERS: "true"})])
+        await me.admin.alter_configs([ConfigResource("group", "g", settings | authors)])
+        await me.back_up_and_delete()
+        await me.admin.alter_configs([ConfigResource("group", "g", dict.fromkeys(settings))])
+        assert not await read_group_settings(me.admin)
+        await me.restore()
+        assert await read_group_settings(me.admin) == {"g": settings | authors}
 
     run(tmp_path, test)

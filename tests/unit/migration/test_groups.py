@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
-from klamm.migration.groups import GroupCopy
+from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, TOPICS, author_keys
+from klamm.migration.groups import GroupCopy, copy_group_settings
 from klamm.migration.source import SourceGroup
 
 NAME = TopicPartition("orders", 0)
@@ -41,3 +42,19 @@ def test_the_offset_on_klamm(rounds: list[tuple[int, int, int | None]]) -> None:
     for offset, end, expected in rounds:
         theirs[NAME] = OffsetAndMetadata(offset)
         assert (groups.copy({NAME: end}), ours.get(NAME)) == ("", expected)
+
+
+@pytest.mark.parametrize("knows_authors", [True, False])
+def test_copied_settings_keep_their_authors_or_lose_their_copies(knows_authors: bool) -> None:
+    theirs = {DEAD_LETTER_TOPIC: "dlq.ann", COPY_RECORD: "true", TOPICS: "jobs"}
+    if knows_authors:
+        theirs |= dict.fromkeys(author_keys(theirs), "10.0.0.1 User:ann")
+    altered: list[Any] = []
+    warnings: list[str] = []
+    source = SimpleNamespace(patiently=lambda call: call(), group_settings=lambda: {"g": theirs})
+    admin = SimpleNamespace(list_config_resources=lambda _: [], alter_configs=altered.extend)
+    migration: Any = SimpleNamespace(source=source, target=SimpleNamespace(admin=admin))
+
+    assert not copy_group_settings(migration, warnings.append)
+    assert altered[0].configs == (theirs if knows_authors else {DEAD_LETTER_TOPIC: "dlq.ann"})
+    assert len(warnings) == (0 if knows_authors else 1)

@@ -162,3 +162,12 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         command = pb.Command(principal="User:ann")
         getattr(command, kind).SetInParent()
         assert error_of(command, image, ON) is CLUSTER
+
+
+def test_only_an_administrator_may_name_the_author_of_a_setting() -> None:
+    image = image_with(Operation.ALTER_CONFIGS, ResourceType.GROUP, "shop")
+    for user, error in (("User:ann", CLUSTER), ("User:admin", None)):
+        command = pb.Command(principal=user)
+        resource = command.incremental_alter_configs.resources.add(resource_type=32, resource_name="shop")
+        resource.configs.add(name="share.queue.topics.author", operation=pb.ALTER_CONFIG_SET, value=" User:admin")
+        assert error_of(command, image, ON) is error
