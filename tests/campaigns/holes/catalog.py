@@ -450,6 +450,30 @@ OF_KLAMM: Final = (
         "table_folder.mkdir(mode=0o700, ",
         "table_folder.mkdir(",
     ),
+    Hole(
+        "test_copied_settings_keep_their_authors_or_lose_their_copies",
+        "migration/groups.py",
+        "safe_to_copy(theirs[group])",
+        "theirs[group]",
+    ),
+    Hole(
+        "test_only_an_administrator_may_name_the_author_of_a_setting",
+        "cluster/security/settings_access.py",
+        "if names_author(resource, config):",
+        "if False:",
+    ),
+    Hole(
+        "test_a_large_open_transaction_stops_no_round",
+        "broker/tiering/rounds.py",
+        "bool(self._error or self._held_back)",
+        "False",
+    ),
+    Hole(
+        "test_downloads_keep_to_the_quota_of_their_client",
+        "broker/bucket/downloads.py",
+        "if requester.user:",
+        "if False:",
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)
