@@ -474,6 +474,12 @@ OF_KLAMM: Final = (
         "if requester.user:",
         "if False:",
     ),
+    Hole(
+        "test_strict_queues_reject_what_leads_to_another_queue",
+        "tasks/dramatiq.py",
+        "queues <= {message.queue_name}",
+        "True",
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

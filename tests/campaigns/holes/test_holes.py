@@ -28,7 +28,7 @@ def test_every_test_that_the_documentation_names_has_a_hole() -> None:
     assert named == {hole.test for hole in HOLES}
 
 
-@pytest.mark.parametrize(("first_cell", "count"), [(r"CVE-\d+-\d+", 12), (r"\d+", 54)])
+@pytest.mark.parametrize(("first_cell", "count"), [(r"CVE-\d+-\d+", 12), (r"\d+", 55)])
 def test_each_hole_has_its_test(first_cell: str, count: int) -> None:
     page = README.read_text(encoding="utf-8")
     rows = re.findall(rf"^\| {first_cell} \|.*$", page, re.MULTILINE)
