@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Final
 
 from ...cluster.clock import Clock
@@ -51,6 +51,8 @@ REFUSED_WAIT_MS: Final = 16_000
 """A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
 MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
 """The uncompressed records that all movers hold. Records do not say who wrote them, so each topic has a share."""
+_EXPANDED_BYTES_PER_SECOND: Final = 32 * 1024 * 1024
+"""The top speed of all movers for compressed records. A few kilobytes could otherwise keep the event loop busy."""
 _SLEEP_MS_MAX: Final = 60_000
 """Timers do not follow the wall clock, and stand still while a machine is suspended."""
 _TIMEOUT_MS: Final = 10_000
@@ -68,9 +70,23 @@ class MoverHost:
         self.clock: Final = clock
         self.memory: Final = Budget[Mover]("delayed_records", MEMORY_BYTES_MAX)
         self._short_of_memory: dict[Mover, None] = {}
+        self._decompressing = asyncio.Lock()
+        self._pacing = asyncio.Lock()
         # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
         self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
         self.is_paused: Callable[[], bool] = lambda: False
+
+    async def records_of(self, batch: bytes, header: RecordBatchHeader) -> bytes:
+        """Returns the uncompressed records. Movers take turns, because a codec briefly needs twice their size."""
+        async with self._decompressing if header.compression else nullcontext():
+            return await uncompressed_records(batch, header)
+
+    async def pace(self, step: Step) -> None:
+        """Pauses after a step whose records were far larger than their compressed batches."""
+        expanded_bytes = step.memory_bytes - step.size_bytes
+        if expanded_bytes > STEP_BYTES:
+            async with self._pacing:
+                await asyncio.sleep(expanded_bytes / _EXPANDED_BYTES_PER_SECOND)
 
     def reserve(self, mover: Mover, size_bytes: int) -> bool:
         """Adds to a mover's memory. If that returns False, the mover is woken when some is free."""
@@ -185,7 +201,7 @@ class Mover:
             last = header
             is_skipped = aborted.include(data, position, header) or header.is_control
             batch = data[position : position + header.size_bytes]
-            records = b"" if is_skipped else await uncompressed_records(batch, header)
+            records = b"" if is_skipped else await self._host.records_of(batch, header)
             self._host.memory.set(self, target_name(self.topic), len(data) + len(records) + step.memory_bytes)
             if is_skipped:
                 continue
@@ -195,12 +211,14 @@ class Mover:
                     step.add(records, start, end, key, skipped_ms, source)
                 if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
                     await self._finish(route, step, header.base_offset + delta + 1, header)
+                    await self._host.pace(step)
                     if not self.is_wanted or self._host.is_paused():
                         return 0
                     step = self._new_step()
                 await time_slice.pause()
         if last is not None:
             await self._finish(route, step, last.next_offset, last)
+            await self._host.pace(step)
         if outcome.stops_short and not wait_ms:
             return 0
         return min(max(wait_ms, PAUSE_MS), _SLEEP_MS_MAX)
