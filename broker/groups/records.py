@@ -26,6 +26,8 @@ from ..coordination.effects import StateRecord
 
 OFFSET_KEY_VERSIONS: Final = (0, 1)
 GROUP_METADATA_KEY_VERSION: Final = 2
+SHARE_PARTITION_KEY_VERSION: Final = 1000
+"""It is far from the versions that Kafka uses."""
 STREAMS_KEY_VERSIONS: Final = (17, 19, 20, 21, 22, 23)
 """Those of streams groups (`streams/codec.py`)."""
 

@@ -29,8 +29,7 @@ from .group_factory import GroupFactory
 from .group_loaders import NewGroupLoader
 from .group_replay import GroupReplay
 from .late_commits import LateCommits
-from .records import GROUP_METADATA_KEY_VERSION, OFFSET_KEY_VERSIONS
-from .share.stored_records import KEY_PREFIX
+from .records import GROUP_METADATA_KEY_VERSION, OFFSET_KEY_VERSIONS, SHARE_PARTITION_KEY_VERSION
 
 logger = logging.getLogger(__name__)
 
@@ -39,9 +38,8 @@ G = TypeVar("G", bound=Group)
 GroupEntry = Entry[Group]
 
 NO_ROOM: Final = "This user has used up its share of the group coordinator. Delete groups that are no longer needed."
-_OPAQUE_KINDS: Final = (
-    *(version.to_bytes(2) for version in (*OFFSET_KEY_VERSIONS, GROUP_METADATA_KEY_VERSION)),
-    KEY_PREFIX,
+_OPAQUE_KINDS: Final = tuple(
+    version.to_bytes(2) for version in (*OFFSET_KEY_VERSIONS, GROUP_METADATA_KEY_VERSION, SHARE_PARTITION_KEY_VERSION)
 )
 """The keys of offsets, classic groups and share partitions begin like this. Most of their values stay bytes or text."""
 

@@ -18,10 +18,9 @@ from ....proto.kafka_types import WireError, encoded_string
 from ...coordination.effects import StateRecord
 from ...shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
 from ...shares.state_updates import updated
-from ..records import parse_topic_id, record_reader
+from ..records import SHARE_PARTITION_KEY_VERSION, parse_topic_id, record_reader
 
-KEY_PREFIX: Final = struct.pack(">h", 1000)
-"""The version of the key, far from those that Kafka uses."""
+KEY_PREFIX: Final = struct.pack(">h", SHARE_PARTITION_KEY_VERSION)
 
 _VALUE_VERSION: Final = 0
 _PARTITION: Final = struct.Struct(">16si")
