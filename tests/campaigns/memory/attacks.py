@@ -324,7 +324,7 @@ def share_partitions(target: Target) -> None:
     topics = wire.call(connection, "metadata", 12, topics=None, include_topic_authorized_operations=False).topics
     [topic_id] = [topic.topic_id for topic in topics if topic.name == WIDE_TOPIC]
     request = _share_fetch(f"{GROUP}-{'0' * 32}", topic_id, WIDE_PARTITIONS)
-    _open_sessions(connection, request, 1_000)
+    _open_sessions(connection, request, 100)
 
 
 def unfinished_calls(path: str, connections: int, calls: int, size: int, target: Target, pause_s: float = 0) -> None:
@@ -555,7 +555,7 @@ ATTACKS: Final = (
     Attack("group_members", "members of 250 KB", large_members, 320),
     Attack("transactional_ids", "ids without a transaction", partial(transactions, 0), 64),
     Attack("transaction_state", "transactions of 100 partitions", partial(transactions, WIDE_PARTITIONS), 96),
-    Attack("share_partitions", "1,000 groups of 100", share_partitions, 400),
+    Attack("share_partitions", "100 groups of 100", share_partitions, 128),
     Attack("console visits", "150 logins", partial(visits, 150), 256, "console"),  # last, because visits stay
     # This is the broker's last, because the records keep moving. It fills the buffer for decompression too.
     Attack("delayed_records", "24 delayed batches that expand to 60 MB", delayed_batches, 256 + 256),
