@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
+from klamm.broker.bucket.downloading import BROKER
 from klamm.broker.gateway import reading
 from klamm.broker.gateway.caller import Caller
 from klamm.broker.gateway.held_jobs import HELD_MAX
@@ -38,7 +39,7 @@ class Client:
         large = it.broker.replica_manager.large_responses
         self.memory = GrpcMemory(large).of("ipv4:127.0.0.1:1")
         self.memory.hold(UNREAD_BYTES_MAX - 3 * RESPONSE_BYTES)
-        view: Any = SimpleNamespace(throttle=None, partitions=SimpleNamespace(may_read=bool))
+        view: Any = SimpleNamespace(throttle=None, partitions=SimpleNamespace(may_read=bool, requester=BROKER))
         self.caller = Caller(view, "peer", self.memory, lambda: None)
         self.outbox, self.turns = Outbox(), asyncio.Lock()
         self.jobs: list[Job] = []
