@@ -296,7 +296,8 @@ class Mover:
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError
         destination = TopicIdPartition(topic.topic_id, number)
-        fitted = await compressed_to_fit(batch, bytes_max)
+        # A codec makes incompressible records larger.
+        fitted = batch if len(batch) <= bytes_max else await compressed_to_fit(plain, bytes_max)
         await self._host.forwarder.append(destination, fitted, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:

@@ -71,6 +71,20 @@ async def test_a_batch_that_fitted_only_when_compressed_arrives_in_bounded_steps
 
 
 @with_share_leader()
+async def test_a_record_that_fits_only_without_its_compression_arrives(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        values = [bytes(10_000), Random(0).randbytes(100_000)]
+        await ladder.send(*((b"a", value, DAY_MS) for value in values), compression=1)
+        await ladder.until(lambda: ladder.records("t.ladder", 8))
+        ladder.cluster.configure("t", max_message_bytes="100110")
+        await ladder.replay()
+        ladder.skip(DAY_MS)
+        await ladder.until(lambda: not ladder.records("t.ladder", 8))
+        assert not ladder.problems()
+        assert ladder.arrived() == values
+
+
+@with_share_leader()
 async def test_d2_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         await ladder.send((b"a", b"now", 0), (b"a", b"later", DAY_MS))
