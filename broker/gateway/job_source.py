@@ -16,6 +16,7 @@ from ...proto.errors import ErrorCode, KafkaError, NetworkError, RequestTimedOut
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId
 from ...proto.records_pb2 import RETURN, Job
+from ..peers.forwarder import requester_message
 from ..peers.links import Link, Links, ask
 from ..peers.routing import Backoff, Retries
 from .caller import Caller
@@ -173,7 +174,8 @@ class JobSource:
             broker_id=self._links.broker_id,
             generation=self._taker.generation,
         )
-        return ForwardedRequest(open_session=request, requester=self._taker.caller.view.partitions.requester._asdict())
+        requester = requester_message(self._taker.caller.view.partitions.requester)
+        return ForwardedRequest(open_session=request, requester=requester)
 
     async def _take_large(self, session: Session, max_bytes: int, room_bytes: int) -> None:
         async with reserved(self._taker.caller.memory, room_bytes):

@@ -90,7 +90,7 @@ class Forwarder:
         """
         forwarded = ForwardedRequest(
             read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max),
-            requester=requester._asdict(),
+            requester=requester_message(requester),
         )
         response = await self.ask_leader(request.topic, request.partition, forwarded, timeout_ms)
         if response.too_large_bytes:
@@ -116,7 +116,7 @@ class Forwarder:
 
     async def wait_for_records(self, request: ReadRequest, max_wait_ms: int, requester: Requester = BROKER) -> None:
         """Returns when it is time to `read` again, which may be before `max_wait_ms` are over. Raises nothing."""
-        forwarded = ForwardedRequest(wait=ForwardedRead(request=request), requester=requester._asdict())
+        forwarded = ForwardedRequest(wait=ForwardedRead(request=request), requester=requester_message(requester))
         wait_ms = forwarded.wait.request.max_wait_ms = min(max_wait_ms, ATTEMPT_MS)
         try:
             await ask(self._routing.to_leader(request.topic, request.partition), forwarded, wait_ms + ATTEMPT_MS // 5)
@@ -127,3 +127,8 @@ class Forwarder:
         """Ends the streams from and to other brokers."""
         self.service.close()
         await self.links.close()
+
+
+def requester_message(requester: Requester) -> ForwardedRequest.Requester:
+    """Names a client in a request to another broker."""
+    return ForwardedRequest.Requester(owner=requester.owner, user=requester.user, client_id=requester.client_id)
