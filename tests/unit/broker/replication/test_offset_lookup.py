@@ -14,6 +14,7 @@ import pytest
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
+from klamm.broker.bucket.downloading import BROKER
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
 from klamm.broker.replication.batches import batch_search
@@ -132,7 +133,7 @@ def test_rule_11_what_has_changed_while_a_batch_was_searched_counts(
             entered.clear()
             go_on.clear()
             found: list[Partition | ErrorCode] = [replica(broker)]
-            lookup = OffsetLookup().list_offset(lambda: found[-1], FIRST_MS + 1, committed_only=True)
+            lookup = OffsetLookup().list_offset(lambda: found[-1], FIRST_MS + 1, committed_only=True, requester=BROKER)
             response = asyncio.ensure_future(lookup)
             await soon(entered.is_set)
             change(found)
