@@ -112,7 +112,7 @@ class AccessOracle:
             for request in requests:
                 self._check(self._host, Operation.WRITE, request.topic, is_allowed=True)
 
-    def _read(self, outcomes: Any, _: Reader, fetch: Any, _user: str = "") -> None:
+    def _read(self, outcomes: Any, _: Reader, fetch: Any, *_client: Any, **_named: Any) -> None:
         if self._host is not None:
             for request, outcome in zip(fetch.partitions, outcomes, strict=True):
                 if outcome.error is ErrorCode.NONE:

@@ -51,7 +51,7 @@ class FreshnessOracle:
         )
         return response
 
-    def _read(self, outcomes: Any, reader: Reader, fetch: Any, _user: str = "") -> None:
+    def _read(self, outcomes: Any, reader: Reader, fetch: Any, *_client: Any, **_named: Any) -> None:
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):
             if outcome.error is not ErrorCode.OFFSET_OUT_OF_RANGE:
                 continue

@@ -402,7 +402,7 @@ class _Responses:
                 whom = f"a producer at broker {partitions.broker_id}"
                 self._oracles.commits.acked(partition.topic_id_partition, last_offset, whom)
 
-    def _read(self, outcomes: Any, reader: Reader, fetch: Any, _user: str = "") -> None:
+    def _read(self, outcomes: Any, reader: Reader, fetch: Any, *_client: Any, **_named: Any) -> None:
         broker_id = reader._partitions.broker_id
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):
             partition = reader._partitions.get(request.topic, request.partition)

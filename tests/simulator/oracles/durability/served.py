@@ -39,7 +39,7 @@ class ServedOracle:
     def is_excused(self, partition: TopicIdPartition) -> bool:
         return partition in self._excused
 
-    def _read(self, outcomes: list[FetchOutcome], reader: Reader, fetch: Fetch, _user: str = "") -> None:
+    def _read(self, outcomes: list[FetchOutcome], reader: Reader, fetch: Fetch, *_client: Any, **_named: Any) -> None:
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):
             replica = reader._partitions.get(request.topic, request.partition)
             if replica is not None and (wrong := self._what_is_wrong(replica, request.fetch_offset, outcome)):
