@@ -111,7 +111,8 @@ class Membership:
             client_id=view.called,
             client_host=f"/{view.client.host}",
         )
-        return ForwardedRequest(heartbeat=heartbeat)
+        requester = ForwardedRequest.Requester(owner=view.client.owner)
+        return ForwardedRequest(heartbeat=heartbeat, requester=requester)
 
     async def leave(self) -> None:
         """Returns when the coordinator knows. If it cannot be told, the member's session runs out."""
@@ -141,7 +142,7 @@ class Heartbeats:
             held.pop(asked.member_id, None)
         elif asked.member_id not in held:
             held[asked.member_id] = _Member(self._groups, self._links, _request_of(asked, LEAVE_EPOCH))
-        result = await self._groups.share_heartbeat(_request_of(asked, asked.member_epoch))
+        result = await self._groups.share_heartbeat(_request_of(asked, asked.member_epoch, request.requester.owner))
         if result.error:
             raise error_for(result.error, result.message)
         return ForwardedResponse(member_epoch=result.member_epoch, heartbeat_interval_ms=result.heartbeat_interval_ms)
@@ -157,7 +158,7 @@ class _Member:
         self._links.spawn(self._groups.share_heartbeat(self._leave))
 
 
-def _request_of(asked: ForwardedHeartbeat, epoch: int) -> ShareHeartbeatRequest:
+def _request_of(asked: ForwardedHeartbeat, epoch: int, user: str = "") -> ShareHeartbeatRequest:
     return ShareHeartbeatRequest(
         group_id=asked.group_id,
         member_id=asked.member_id,
@@ -165,4 +166,5 @@ def _request_of(asked: ForwardedHeartbeat, epoch: int) -> ShareHeartbeatRequest:
         subscribed_topic_names=tuple(asked.topics) if epoch == JOIN_EPOCH else None,
         client_id=asked.client_id,
         client_host=asked.client_host,
+        user=user,
     )
