@@ -14,10 +14,11 @@ from ..deploy.machine.layout import ClusterLayout, check_new_folder
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.removal import check_no_nodes, remove
 from ..deploy.machine.restoring import prepare_restore
-from ..deploy.machine.security_files import first_users
+from ..deploy.machine.security_files import ADMIN, APP, authority_path, first_users, user_folder
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
 from ..deploy.node.restore import LoginsNeededError, RestoreOptions, run_restore
 from .terminal.output import fail, say
+from .terminal.tables import shown_path
 from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_settings
 
 
@@ -48,6 +49,15 @@ def _restore(options: RestoreOptions, folder: Path, *, brokers: int | None, secu
         )
         if exit_code := run_restore(options):
             raise typer.Exit(exit_code)
+    if layout.is_secure:
+        _print_logins(folder)
+
+
+def _print_logins(folder: Path) -> None:
+    """Says what clients must change, because a local cluster has its own certificates and first users."""
+    say(f"Clients must trust {shown_path(authority_path(folder))}. Users keep their passwords, except for these two:")
+    for user in (ADMIN, APP):
+        say(f"  {user} has the password in {shown_path(user_folder(folder, user))}")
 
 
 @contextmanager

@@ -398,11 +398,11 @@ def print_logins(layout: ClusterLayout, folder_option: str) -> None:
     folder = shown_path(settings_path(layout.folder, "klamm", ADMIN).parent)
     print(f"Those for {ADMIN}, who may do everything, are in {folder}.")
     if folder_option:
-        print(f"The user {APP} may do nothing yet. To give it rights with `klamm acls`, log in as {ADMIN}:")
+        print(f"The user {APP} may do only what ACLs allow. To add some with `klamm acls`, log in as {ADMIN}:")
         print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
         print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
         return
-    print(f"The klamm command logs in as {ADMIN}. The user {APP} may do nothing yet.")
+    print(f"The klamm command logs in as {ADMIN}. The user {APP} may do only what ACLs allow.")
     print("For example, let it write to a topic:")
     print(f"  klamm acls add --allow-principal User:{APP} --producer --topic orders")
 

@@ -240,6 +240,8 @@ def test_a_restore_is_secure_and_asks_for_the_secrets_instead_of_copying_them(
         assert name in said
     layout = StandingCluster.load(tmp_path / "copy").layout
     assert layout.is_secure
+    for new_login in ("admin", "app", "ca.pem"):
+        assert f"copy/security/{new_login}" in said
     assert_has_no_secret(contents(tmp_path.rglob("restored-from-*")), cluster)
     assert_has_no_secret(said.encode() + contents(layout.controllers[0].data_folder.rglob("*")), cluster)
 
