@@ -144,7 +144,8 @@ def _message_of(error: ErrorCode, topic: str) -> str:
     if error is ErrorCode.INVALID_TOPIC_EXCEPTION:
         return (
             f"the delay is refused: {topic!r} is compacted, or no user with Write on it has set up delays for this "
-            f"group. Run `klamm queues setup QUEUE --topic {topic}`"
+            f"group. Run `klamm queues setup QUEUE --topic {topic}`. If the user who set the queue up lacks Write, "
+            "take it over with `klamm configs alter --group QUEUE share.queue.topics=ALL_ITS_TOPICS`"
         )
     if error is ErrorCode.INVALID_RECORD:
         return "the job is too large to copy, or was delayed too often, so a change of leader would end its delay"

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import TopicImage
-from ...cluster.security.acls import Operation
+from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_config import DEAD_LETTER_ENABLE, TopicConfig
 from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import (
@@ -32,6 +32,7 @@ from ...proto.errors import (
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import Record
+from ...proto.refusals import refusal_text
 from .authors import requester_for
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
@@ -119,7 +120,11 @@ class DeadLetterWriter:
             return problem
         author = self._settings().errors_deadletterqueue_topic_name_author
         if not self._authors.may(author, Operation.WRITE, name):
-            return f"The user who has named {name!r} may not write to it: allow that, or name the topic again yourself"
+            refusal = refusal_text(author.principal, Operation.WRITE, ResourceType.TOPIC, name)
+            return (
+                f"{refusal}. Allow that, or take that user's place with "
+                f"`klamm configs alter --group QUEUE errors.deadletterqueue.topic.name={name}`"
+            )
         if name not in image.topics:
             await self._create_topic(name, author)
             return "" if name in self._forwarder.image().topics else f"The topic {name!r} is being created"

@@ -6,6 +6,7 @@ The rows for Django are tested in tasks/test_django.py, which has the environmen
 from __future__ import annotations
 
 import asyncio
+import re
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -21,7 +22,17 @@ from harness.klamm_command import run_klamm
 from harness.least_rights import Right, User, documented_rights
 from harness.shared_clusters import new_secure_node
 from harness.waiting import wait_for
-from klamm.client import Admin, AsyncAdmin, Consumer, ConsumerRecord, KafkaError, NewTopic, Producer, TopicPartition
+from klamm.client import (
+    Admin,
+    AsyncAdmin,
+    Consumer,
+    ConsumerRecord,
+    KafkaError,
+    NewTopic,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 from klamm.client.admin.security import ClientQuota
 from klamm.client.structs import LATEST
 from klamm.console.visitors import Visitors
@@ -107,6 +118,33 @@ def test_setting_up_a_queue(secure_node: LocalCluster, admin: Admin, new_user: N
 
     klamm_as(new_user("Setting up a queue"), "queues setup jobs")
     assert {"jobs", "jobs.delayed", "jobs.ladder", "dlq.jobs"} <= {topic.name for topic in admin.describe_topics()}
+
+
+def test_the_advice_for_a_refused_delay_repairs_the_queue(
+    secure_node: LocalCluster, admin: Admin, tmp_path: Path
+) -> None:
+    admin.create_topics([NewTopic("labels", 1)])
+    admin.ensure_delays("labels")
+    reader = User(secure_node, tmp_path, [])
+    writer = User(secure_node, tmp_path, [])
+    for user in (reader, writer):
+        secure_node.allow(user.name, "all", group="labels")
+        secure_node.allow(user.name, "read", topic="labels")
+    secure_node.allow(writer.name, "write", topic="labels")
+    with Admin(**reader.settings) as readers_admin:
+        readers_admin.ensure_queue("labels", dead_letter_topic="", backoff_ms=100)
+    with Producer(**writer.settings) as producer:
+        producer.send("labels", b"parcel").get()
+
+    with ShareConsumer("labels", group_id="labels", **reader.settings) as queue:
+        jobs = iter(queue)
+        with pytest.raises(KafkaError) as refusal:
+            next(jobs).release(delay=3600).get()
+        for command in re.findall("`klamm (.+?)`", str(refusal.value)):
+            klamm_as(writer, command.replace("QUEUE", "labels").replace("ALL_ITS_TOPICS", "labels"))
+        next(jobs).release(delay=3600).get()
+    admin.delete_consumer_groups(["labels"])
+    admin.delete_topics(["labels", "labels.delayed", "labels.ladder"])
 
 
 @pytest.mark.parametrize(("without", "expected_runs"), [("", 2), ("Write", 1)])

@@ -221,7 +221,7 @@ async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_o
     )
     await leader.fill(1)
     await reject_all(leader)
-    await until(leader, lambda it: "may not write" in it.problem)
+    await until(leader, lambda it: "User:ann needs Write on the topic dlq.t" in it.problem)
     await leader.add_acl(ANN, Operation.WRITE, "dlq.t")
     await until(leader, lambda it: "has failed" in it.problem)
     assert "dlq.t" not in leader.broker.cluster.image.topics
