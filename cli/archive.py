@@ -199,7 +199,7 @@ def restore(
 def _parse_at(text: str) -> int:
     """Returns the time of --at in milliseconds since 1970."""
     try:
-        return int(datetime.fromisoformat(text).timestamp() * 1000)
+        return round(datetime.fromisoformat(text).timestamp() * 1000)
     except ValueError:
         raise typer.BadParameter(f"{text!r} must be a time such as 2030-01-31T14:00Z", param_hint="--at") from None
 

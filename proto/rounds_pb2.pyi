@@ -53,10 +53,13 @@ class Round(_message.Message):
     TAILS_FIELD_NUMBER: _builtins.int
     TOPIC_DEFAULTS_FIELD_NUMBER: _builtins.int
     HELD_BACK_FIELD_NUMBER: _builtins.int
+    WHOLE_TIME_MS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the end offset of its metadata"""
     time_ms: _builtins.int
     """when the ends were taken"""
+    whole_time_ms: _builtins.int
+    """if there are any: the time of the last round that has held nothing back"""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MetadataRecord]: ...
     @_builtins.property
@@ -83,10 +86,11 @@ class Round(_message.Message):
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
         topic_defaults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         held_back: _abc.Iterable[Global___TiedPartitions] | None = ...,
+        whole_time_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_back", b"held_back", "number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_back", b"held_back", "number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults", "whole_time_ms", b"whole_time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -388,6 +392,7 @@ class RoundResponse(_message.Message):
     COMMITS_FIELD_NUMBER: _builtins.int
     CONSUMED_OFFSETS_FIELD_NUMBER: _builtins.int
     HAS_TIES_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
     """of the starts and ends of its partitions, which shows whether any has moved"""
     has_ties: _builtins.bool
@@ -408,6 +413,10 @@ class RoundResponse(_message.Message):
     def consumed_offsets(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """LIST_TIES: the highest that a group has stored since, by partition"""
 
+    @_builtins.property
+    def progress(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueProgress]:
+        """LIST_TIES"""
+
     def __init__(
         self,
         *,
@@ -418,14 +427,43 @@ class RoundResponse(_message.Message):
         commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
         consumed_offsets: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         has_ties: _builtins.bool = ...,
+        progress: _abc.Iterable[Global___QueueProgress] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "consumed_offsets", b"consumed_offsets", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "consumed_offsets", b"consumed_offsets", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundResponse: _TypeAlias = RoundResponse  # noqa: Y015
+
+@_typing.final
+class QueueProgress(_message.Message):
+    """A share group has stored progress in a topic since the round before."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    STORED_IN_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    topic_id: _builtins.bytes
+    stored_in: _builtins.str
+    """the partition of __consumer_offsets, as in TiedPartitions"""
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        stored_in: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "stored_in", b"stored_in", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueProgress: _TypeAlias = QueueProgress  # noqa: Y015
 
 @_typing.final
 class RestorePlan(_message.Message):

@@ -7,6 +7,13 @@ partitions that are *tied* to it are held back too (rule B14). Partitions are ti
     by delays: a record that has left an inbox or a ladder must be in its topic
     by having been held back together, because their ties from that time still count
 
+A queue counts a job as done once it has a copy in the ladder or among the dead letters. If those are held back, the
+partition of __consumer_offsets with the queue's progress *follows* them, so that a restored queue runs the job again.
+The reverse is not needed, because older progress only repeats jobs.
+
+Other ties are unknown, such as that between the input and the output of a program without transactions. So a round
+names the last *whole* round, which has held nothing back, and the sweep keeps that one.
+
 Groups may have consumed more of a partition than the round has. The round notes how much, and a restore leaves a gap up
 to there. Otherwise those groups would skip the new records that get these offsets.
 """
@@ -19,8 +26,11 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ...cluster.delay_topics import target_of
+from ...cluster.group_settings import DEAD_LETTER_TOPIC
 from ...cluster.image import MetadataImage
-from ...proto.rounds_pb2 import Round, RoundPartition, Tail, TiedPartitions
+from ...proto.delays import LADDER_SUFFIX
+from ...proto.identifiers import TopicId
+from ...proto.rounds_pb2 import QueueProgress, Round, RoundPartition, Tail, TiedPartitions
 from ..bucket.round_objects import decode_tail
 from ..bucket.store import Store
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
@@ -37,6 +47,10 @@ class EarlierRound(NamedTuple):
 def obstacle(name: str, problem: str) -> TiedPartitions:
     """Describes why one partition cannot be backed up."""
     return TiedPartitions(names=[name], reason=f"{name} {problem}")
+
+
+def topic_of(name: str) -> str:
+    return name.rpartition("-")[0]
 
 
 def names_in(sets: Iterable[TiedPartitions]) -> set[str]:
@@ -56,8 +70,25 @@ def delay_ties(image: MetadataImage) -> Iterator[TiedPartitions]:
             yield TiedPartitions(names=names)
 
 
-def with_tied(obstacles: Sequence[TiedPartitions], ties: Iterable[TiedPartitions]) -> list[TiedPartitions]:
-    """Extends the obstacles by all that is tied to them, however indirectly. No partition is returned twice."""
+def queue_followers(progress: Sequence[QueueProgress], images: Iterable[MetadataImage]) -> dict[str, set[str]]:
+    """Returns, for each ladder and dead-letter topic, the partitions with the progress of the queues that use it."""
+    followers: defaultdict[str, set[str]] = defaultdict(set)
+    for image in images:
+        for queue in progress:
+            if source := image.topic_names.get(TopicId(bytes=queue.topic_id)):
+                followers[source + LADDER_SUFFIX].add(queue.stored_in)
+            if dead_letter_topic := image.group_overrides(queue.group_id).get(DEAD_LETTER_TOPIC):
+                followers[dead_letter_topic.strip()].add(queue.stored_in)
+    return followers
+
+
+def with_tied(
+    obstacles: Sequence[TiedPartitions], ties: Iterable[TiedPartitions], followers: Mapping[str, set[str]]
+) -> list[TiedPartitions]:
+    """Extends the obstacles by all that is tied to them, however indirectly. No partition is returned twice.
+
+    :param followers: by topic, the partitions that are held back with any of its own
+    """
     neighbors: defaultdict[str, set[str]] = defaultdict(set)
     for tied in (*obstacles, *ties):
         for name in tied.names:
@@ -65,14 +96,17 @@ def with_tied(obstacles: Sequence[TiedPartitions], ties: Iterable[TiedPartitions
             neighbors[tied.names[0]].add(name)
 
     held_back = []
+    seen = set()
     for cause in obstacles:
         names = []
         pending = list(cause.names)
         while pending:
             name = pending.pop()
-            if name in neighbors:
+            if name not in seen:
+                seen.add(name)
                 names.append(name)
-                pending += neighbors.pop(name)
+                pending += neighbors[name]
+                pending += followers.get(topic_of(name), ())
         if names:
             held_back.append(TiedPartitions(names=sorted(names), reason=cause.reason))
     return held_back
@@ -85,6 +119,7 @@ def repeat_held_back(
 
     A partition that is newer than the earlier round is empty.
     """
+    state.whole_time_ms = earlier.state.whole_time_ms or earlier.state.time_ms
     names = names_in(state.held_back)
     entries = entries_of(state)
     earlier_entries = entries_of(earlier.state)

@@ -10,7 +10,7 @@ The active broker with the lowest id makes them. For each, it
 A round continues the tails of the one before, if this broker has made both and nobody has claimed a number between
 them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a round needs
 nothing older that its predecessors have given up, and a broker that was paused or deposed may still delete by its last
-one (`sweep.py`).
+confirmed one (`sweep.py`).
 
 If a partition fails an attempt, the next attempt goes on without it (`holding_back.py`).
 """
@@ -64,7 +64,9 @@ from .holding_back import (
     held_back_pieces,
     names_in,
     obstacle,
+    queue_followers,
     repeat_held_back,
+    topic_of,
     with_tied,
 )
 
@@ -99,6 +101,7 @@ class _Ties(NamedTuple):
 
     earlier: EarlierRound
     sets: list[TiedPartitions]
+    followers: dict[str, set[str]]  # by topic
     consumed_offsets: dict[str, int]  # by partition
 
 
@@ -133,6 +136,7 @@ class Rounds:
         self._hold_ms = HOLD_MS
         self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the rounds
         self._error = ""
+        self._confirmed: RoundName | None = None
         self.last: LastRound | None = None
         self.current_ms: int | None = None
         """Wall time at which the bucket was last found to have everything: that of a round, or later while the cluster
@@ -183,6 +187,22 @@ class Rounds:
         if self._held_back:
             raise RoundError(self._held_back[0].reason)
         return ForwardedResponse()
+
+    async def confirmed_last(self) -> LastRound | None:
+        """Returns the last round, if it was in the bucket before another broker claimed a number.
+
+        Otherwise that broker may have missed it, and taken held-back partitions from an older round.
+
+        :raises KafkaError: the controllers have not confirmed it.
+        """
+        async with self._lock:
+            if self.last is not None and self.last.name != self._confirmed:
+                image = self._metadata.image
+                if image.round_number != self._claimed:
+                    return None
+                await self._claim(image)
+                self._confirmed = self.last.name
+            return self.last
 
     async def scrub(self, random: Random) -> None:
         """Checks the last round and one of its tails. If one is lost, the next round is full."""
@@ -346,7 +366,7 @@ class Rounds:
         :param before: the round that it continues; None for a full one
         """
         ties = await self._list_ties(image, cut, obstacles) if obstacles else None
-        skipped = set() if ties is None else names_in(with_tied(obstacles, ties.sets))
+        skipped = set() if ties is None else names_in(with_tied(obstacles, ties.sets, ties.followers))
         cut.step = RoundRequest.PUT_TAIL
         responses = await self._ask_leaders(image, before or Round(), cut, lambda _, name: name not in skipped)
         for response in responses:
@@ -357,7 +377,7 @@ class Rounds:
             state.tails.extend(before.tails)
         if obstacles:
             ties = ties or await self._list_ties(image, cut, obstacles)
-            state.held_back.extend(with_tied(obstacles, ties.sets))
+            state.held_back.extend(with_tied(obstacles, ties.sets, ties.followers))
             _check_obstacles(state.held_back, cut)
             image = repeat_held_back(state, image, ties.earlier, ties.consumed_offsets)
             if before is None:
@@ -387,7 +407,9 @@ class Rounds:
         except KafkaError as error:
             raise RoundError(f"{obstacles[0].reason}, and {error}") from error
 
-        ties = _Ties(earlier, [*earlier.state.held_back, *delay_ties(image)], {})
+        progress = [queue for response in responses for queue in response.progress]
+        followers = queue_followers(progress, (earlier.image, image))
+        ties = _Ties(earlier, [*earlier.state.held_back, *delay_ties(image)], followers, {})
         for response in responses:
             ties.sets.extend(response.commits)
             for name, offset in response.consumed_offsets.items():
@@ -395,14 +417,14 @@ class Rounds:
         return ties
 
     async def _earlier_round(self, image: MetadataImage) -> EarlierRound:
+        """Returns the newest round. No older one can replace it, because a sweep may be deleting what that needs."""
         if self.last is not None:
             return EarlierRound(self.last.state, self.last.image)
         keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)]
         for name in reversed(round_names(keys)):
             if image.recovery.offset <= name.number < image.end_offset:
-                with suppress(UnreadableObjectError):
-                    state = decode(Round, name.key, await self._bucket.get(name.key))
-                    return EarlierRound(state, image_of(state))
+                state = decode(Round, name.key, await self._bucket.get(name.key))
+                return EarlierRound(state, image_of(state))
         raise RoundError("there is no earlier round to take it from")
 
     async def _ask_leaders(
@@ -518,7 +540,7 @@ def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest)
         if not request.may_hold_back:
             raise RoundError(tied.reason)
         for name in tied.names:
-            if name.rpartition("-")[0] in _NEVER_HELD_BACK:
+            if topic_of(name) in _NEVER_HELD_BACK:
                 raise RoundError(f"{tied.reason}, and any topic may depend on {name}")
 
 

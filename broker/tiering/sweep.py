@@ -1,7 +1,8 @@
 """Deletes the rounds that have expired, and then the objects that no round needs and nothing can list any more.
 
 It keeps the last round that this broker has made, all later ones, and the full ones that `--at` may still ask for. No
-later round needs anything else from before that one (`rounds.py`), however late a deletion arrives.
+later round needs anything else from before that one (`rounds.py`), however late a deletion arrives. While
+partitions are held back, it also keeps the last whole round (`holding_back.py`).
 
 The objects of partitions go by a *horizon*: the metadata of the oldest round that is kept. An object that the horizon
 does not list, and whose generation is not above the horizon's, is in no later list either
@@ -62,9 +63,13 @@ class Sweeper:
         keys = [listed.key async for listed in bucket.list(bucket.prefix + ROUNDS)]
         older = [name for name in round_names(keys) if name.number < last.name.number]
         kept = kept_rounds(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
+        whole = [name for name in older if name.time_ms == last.state.whole_time_ms]
+        kept = sorted({*kept, *whole})
+        whole_tails = await self._tails_of(whole)
+        other_keys = [key for key in keys if key not in whole_tails]
         expired = [name.key for name in older if name not in kept]
         count = await _delete_all(bucket, _as_async(expired))
-        count += await _delete_all(bucket, _as_async(_unneeded_tails(keys, kept, last)))
+        count += await _delete_all(bucket, _as_async(_unneeded_tails(other_keys, kept, last)))
 
         horizon = kept[0] if kept else last.name
         owned = {f"{cluster_id}/" for cluster_id in named_clusters(keys, last.name.cluster_id, OWNS)}
@@ -80,6 +85,15 @@ class Sweeper:
             self._swept_ms = now_ms
         self._last = last.name
         return count
+
+    async def _tails_of(self, names: list[RoundName]) -> set[str]:
+        """Returns the keys of the tails that these rounds need, including those of the rounds that they continue."""
+        keys: set[str] = set()
+        for name in names:
+            with suppress(UnreadableObjectError):  # nobody can restore that one
+                state = decode(Round, name.key, await self._bucket.get(name.key))
+                keys.update(tail.key for tail in state.tails)
+        return keys
 
     async def _oldest_image(self, kept: list[RoundName]) -> MetadataImage | None:
         for name in kept:

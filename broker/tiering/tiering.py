@@ -264,11 +264,12 @@ class Tiering:
             await self.rounds.back_up(int(_LAST_ROUND_MS * self._partitions.timeout_factor))
 
     async def _sweep(self) -> None:
-        if self.rounds.is_in_charge and self.rounds.last is not None:
+        if self.rounds.is_in_charge:
             try:
-                if count := await self._sweeper.sweep(self.rounds.last):
+                last = await self.rounds.confirmed_last()
+                if last is not None and (count := await self._sweeper.sweep(last)):
                     logger.info("objects_deleted count=%d", count)
-            except BucketError as error:
+            except KafkaError as error:
                 logger.info("sweep_failed error=%s", error)
 
     async def scrub(self) -> None:

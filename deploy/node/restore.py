@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -162,17 +163,27 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     if missing_settings := _missing_settings(plan.round):
         print("Secrets and the settings of single brokers are not restored. Give these again if you still need them:")
         print(*missing_settings, sep="\n")
-    for entry in plan.round.partitions:
-        if entry.held_since_ms:
-            name = f"{image.topic_names[TopicId(bytes=entry.topic_id)]}-{entry.partition}"
-            print(
-                f"The backup of {name} was held back, so it lacks the records after {shown_time(entry.held_since_ms)}."
-            )
+    if plan.round.held_back:
+        _describe_held_back(plan.round, image)
     voters = {voter for config, _ in machine.controllers for voter in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
         )
+
+
+def _describe_held_back(state: Round, image: MetadataImage) -> None:
+    for entry in state.partitions:
+        if entry.held_since_ms:
+            name = f"{image.topic_names[TopicId(bytes=entry.topic_id)]}-{entry.partition}"
+            print(
+                f"The backup of {name} was held back, so it lacks the records after {shown_time(entry.held_since_ms)}."
+            )
+    # The next round may have followed within the same second.
+    whole_time = datetime.fromtimestamp(state.whole_time_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    print("If a program wrote its results there without a transaction, they are lost, but its input may count as done.")
+    print("Either reset its group's offsets, or go back to the last round in which nothing was held back.")
+    print(f"For that, restore into empty folders with --at={whole_time} before a new cluster takes over.")
 
 
 def _missing_settings(state: Round) -> list[str]:

@@ -79,16 +79,19 @@ def update_key(key: bytes, number: int) -> bytes:
     return key + _UPDATE_NUMBER.pack(number)
 
 
-def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
-    """Returns the group and the partition of a key that begins with `KEY_PREFIX`; None for an update.
+def parse_stored_key(key: bytes, *, with_updates: bool = False) -> tuple[str, TopicIdPartition] | None:
+    """Returns the group and the partition of a key that begins with `KEY_PREFIX`.
 
+    :param with_updates: without it, the key of an update gives None
     :raises WireError: the bytes are malformed
     """
     reader = record_reader(key)
     reader.int16()
     group_id = reader.string()
     topic_id, number = reader.unpack(_PARTITION)
-    return None if reader.remaining else (group_id, TopicIdPartition(parse_topic_id(topic_id), number))
+    if reader.remaining and not with_updates:
+        return None
+    return group_id, TopicIdPartition(parse_topic_id(topic_id), number)
 
 
 def is_known_stored_value(value: bytes) -> bool:

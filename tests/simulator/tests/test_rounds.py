@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from klamm.broker.bucket.round_objects import round_names
 from klamm.broker.bucket.store import BucketError
+from klamm.broker.tiering import cuts
+from klamm.broker.tiering.rounds import Rounds
+from klamm.cli.archive import _parse_at
 from klamm.client import (
     AccessControlEntry,
     AsyncAdmin,
     AsyncProducer,
+    AsyncShareConsumer,
     ClientQuota,
     NewTopic,
     Operation,
@@ -23,9 +28,11 @@ from klamm.client import (
     ResourceType,
 )
 from klamm.controller.recovery.plan import RecoveryError
+from klamm.deploy.node.restore import _describe
 from klamm.deploy.node.restoring import take_over
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.rounds_pb2 import RoundResponse
 from simulator.schedule import AUTHORIZER
 from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, read, rounds_of, start
@@ -473,5 +480,159 @@ def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch:
         it.lose()
         it.bucket.is_down = False
         assert await (await it.restored()).values() == numbered(range(3))
+
+    run(scenario)
+
+
+@pytest.fixture
+def obstructed(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The topics that no round can copy, although clients can use them."""
+    topics: set[str] = set()
+    plan = cuts._plan
+
+    def plan_unless_obstructed(partition: Any, *arguments: Any) -> int:
+        if partition.topic in topics:
+            raise cuts.RoundError("it is obstructed")
+        return plan(partition, *arguments)
+
+    monkeypatch.setattr(cuts, "_plan", plan_unless_obstructed)
+    return topics
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("held_topic", ["t", "dlq.t"], ids=["the ladder", "the dead letters"])
+def test_b14_a_job_runs_again_if_its_copy_is_held_back(
+    held_topic: str, obstructed: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail_the_job(world: ClusterWorld) -> None:
+        async with AsyncShareConsumer("t", group_id="t", bootstrap_servers=world.bootstrap_servers) as worker:
+            job = await worker.poll(20_000)
+            assert job is not None
+            await (job.release(delay=3_600) if held_topic == "t" else job.reject())
+
+    async def scenario(it: Cluster) -> None:
+        thread = Mock(loop=it.world.loop, is_inherited=False)
+        monkeypatch.setattr("klamm.client.share.runtime.loop_thread", lambda: thread)
+        monkeypatch.setattr("klamm.client.share.runtime._open", set())
+        await it.admin(lambda admin: admin.ensure_queue("t", partitions=1, dead_letter_topic="dlq.t"))
+        await it.create(name="unrelated")
+        await it.write(range(1))
+        await as_client(it.world, fail_the_job(it.world))
+        await it.write(range(1, 2))
+        await it.back_up()
+        obstructed.add(held_topic)
+        await as_client(it.world, fail_the_job(it.world))
+        await it.write(range(3), "unrelated")
+        await asyncio.sleep(25)
+
+        obstructed.clear()
+        other = await it.restored()
+        assert await other.values(TopicPartition("unrelated", 0)) == numbered(range(3))
+        await as_client(other.world, fail_the_job(other.world))
+
+    run(scenario)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("retention_ms", [0, 25_000])
+def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
+    retention_ms: int, obstructed: set[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create(TIERED)
+        for name in ("output", "later"):
+            await it.create(name=name)
+        for numbers in (range(28), range(28, 30)):
+            await it.write(numbers)
+            await it.back_up()
+        obstructed.add("output")
+        await it.admin(lambda admin: admin.delete_topics(["t"]))
+        await asyncio.sleep(15)
+        obstructed.add("later")  # the two holds overlap, so no round between them is whole
+        obstructed.remove("output")
+        await asyncio.sleep(70)
+
+        machine = machine_of(empty_cluster(it.world, 9, range(9, 10)))
+        _describe(await machine.restore(), machine, None)
+        (advised_time,) = re.findall(r"--at=(\S+)", capsys.readouterr().out)
+        other = await it.restored(at_ms=_parse_at(advised_time))
+        assert await other.values() == numbered(range(30))
+
+    run(scenario, retention_ms=retention_ms)
+
+
+@pytest.mark.full
+def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_missed(
+    obstructed: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(it: Cluster) -> None:
+        deposed = rounds_of(it.world)
+        put = deposed._put
+
+        async def put_late(*arguments: Any) -> None:
+            obstructed.add("t")
+            monkeypatch.setattr(Rounds, "is_in_charge", True)  # both brokers believe it
+            monkeypatch.setattr(deposed, "_make", AsyncMock(side_effect=cuts.RoundError("it is deposed")))
+            await asyncio.sleep(5)
+            await put(*arguments)
+
+        await it.create(TIERED)
+        await it.write(range(30))
+        await asyncio.sleep(15)
+        async with deposed._lock:
+            await it.admin(lambda admin: admin.delete_records({T: 30}))
+            await asyncio.sleep(5)
+            monkeypatch.setattr(deposed, "_put", put_late)
+        await asyncio.sleep(25)
+        assert any("/logs/" in key for key in it.bucket.objects)  # a reader would wait for them for ever
+        assert await (await it.restored()).values() == numbered(range(30))
+
+    run(scenario, brokers=2, retention_ms=0)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("topic", "reason"),
+    [
+        ("__transaction_state", "depend on __transaction_state-0"),
+        ("_schemas", "depend on _schemas-0"),
+        ("t", "no earlier round"),
+        ("t", "damaged"),
+        ("t", "older release"),
+        ("t", "which transactions have committed"),
+    ],
+)
+def test_the_status_says_why_no_round_is_possible(
+    topic: str, reason: str, obstructed: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def transact(world: ClusterWorld) -> None:
+        async with AsyncProducer(bootstrap_servers=world.bootstrap_servers, transactional_id="x") as producer:
+            await producer.begin_transaction()
+            await producer.send_and_wait("t", b"0")
+            await producer.commit_transaction()
+
+    async def scenario(it: Cluster) -> None:
+        for name in ("t", "_schemas"):
+            await it.create(name=name)
+        await it.back_up()
+        obstructed.add(topic)
+        names = round_names(it.bucket.objects)
+        if reason == "no earlier round":
+            rounds_of(it.world).last = None
+            for round_name in names:
+                del it.bucket.objects[round_name.key]
+        elif reason == "damaged":
+            rounds_of(it.world).last = None
+            it.bucket.damage(names[-1].key)
+        elif reason == "older release":
+            monkeypatch.setattr(cuts.Cuts, "_list_ties", AsyncMock(return_value=RoundResponse()))
+        elif reason == "which transactions have committed":
+            monkeypatch.setattr(cuts, "decode_batch", lambda *_: [])  # as if compaction had removed the records
+        await as_client(it.world, transact(it.world))
+
+        await asyncio.sleep(45)
+        assert f"{topic}-0" in it.is_behind()
+        assert reason in it.is_behind()
+        assert set(round_names(it.bucket.objects)) <= set(names)
 
     run(scenario)
