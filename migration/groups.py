@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
-from ..client.queue_settings import safe_to_copy, unknown_author_warning
+from ..client.queue_settings import TOPICS, safe_to_copy, unknown_author_warning
 from ..client.structs import ConfigResource, ConfigResourceType, OffsetAndMetadata
-from ..cluster.group_settings import AUTHOR_KEYS
+from ..cluster.group_settings import AUTHOR_KEYS, queue_topics
 from ..proto.errors import KafkaError, NonEmptyGroupError
 from ..proto.identifiers import TopicPartition
 from .source import SourceGroup
@@ -106,18 +106,25 @@ def group_settings(migration: Migration) -> dict[str, dict[str, str]]:
 def copy_group_settings(migration: Migration, warn: Callable[[str], object]) -> str:
     """Copies the settings of the groups that have none on Klamm, with their authors.
 
-    Returns what Klamm has refused, or "".
+    The other groups get only the topics that were added to their queues. Returns what Klamm has refused, or "".
     """
     theirs = migration.source.patiently(migration.source.group_settings)
     if not theirs:
         return ""
     admin = migration.target.admin
     configured = {resource.name for resource in admin.list_config_resources([ConfigResourceType.GROUP])}
+    missing = {group: settings for group, settings in theirs.items() if group not in configured}
+    queues = [group for group, settings in theirs.items() if group in configured and settings.get(TOPICS)]
+    for group, ours in migration.target.settings(ConfigResourceType.GROUP, queues).items():
+        our_topics = set(queue_topics(group, ours[TOPICS])) if ours.get(TOPICS) else set()
+        if our_topics < set(queue_topics(group, theirs[group][TOPICS])):
+            missing[group] = {key: theirs[group][key] for key in (TOPICS, AUTHOR_KEYS[TOPICS]) if key in theirs[group]}
+
     refusals = []
-    for group in sorted(theirs.keys() - configured):
+    for group in sorted(missing):
         try:
-            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, safe_to_copy(theirs[group]))])
-            if warning := unknown_author_warning(group, theirs[group]):
+            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, safe_to_copy(missing[group]))])
+            if warning := unknown_author_warning(group, missing[group]):
                 warn(warning)
         except KafkaError as error:
             refusals.append(str(error))

@@ -453,8 +453,8 @@ OF_KLAMM: Final = (
     Hole(
         "test_copied_settings_keep_their_authors_or_lose_their_copies",
         "migration/groups.py",
-        "safe_to_copy(theirs[group])",
-        "theirs[group]",
+        "safe_to_copy(missing[group])",
+        "missing[group]",
     ),
     Hole(
         "test_only_an_administrator_may_name_the_author_of_a_setting",

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from klamm.client import OffsetAndMetadata, TopicPartition
+from klamm.client import ConfigResource, OffsetAndMetadata, TopicPartition
 from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, TOPICS, author_keys
 from klamm.migration.groups import GroupCopy, copy_group_settings
 from klamm.migration.source import SourceGroup
@@ -53,8 +53,23 @@ def test_copied_settings_keep_their_authors_or_lose_their_copies(knows_authors: 
     warnings: list[str] = []
     source = SimpleNamespace(patiently=lambda call: call(), group_settings=lambda: {"g": theirs})
     admin = SimpleNamespace(list_config_resources=lambda _: [], alter_configs=altered.extend)
-    migration: Any = SimpleNamespace(source=source, target=SimpleNamespace(admin=admin))
+    migration: Any = SimpleNamespace(source=source, target=SimpleNamespace(admin=admin, settings=lambda *_: {}))
 
     assert not copy_group_settings(migration, warnings.append)
     assert altered[0].configs == (theirs if knows_authors else {DEAD_LETTER_TOPIC: "dlq.ann"})
     assert len(warnings) == (0 if knows_authors else 1)
+
+
+@pytest.mark.parametrize(("listed", "is_copied"), [("", True), ("a", True), ("b, a", False), ("a,own", False)])
+def test_topics_that_a_queue_gets_later_are_copied(listed: str, is_copied: bool) -> None:
+    topics = {TOPICS: "a,b", f"{TOPICS}.author": "10.0.0.1 User:ann"}
+    theirs = {DEAD_LETTER_TOPIC: "dlq.ann", **topics}
+    altered: list[Any] = []
+    source = SimpleNamespace(patiently=lambda call: call(), group_settings=lambda: {"g": theirs})
+    group = ConfigResource("group", "g")
+    admin = SimpleNamespace(list_config_resources=lambda _: [group], alter_configs=altered.extend)
+    target = SimpleNamespace(admin=admin, settings=lambda _, names: {name: {TOPICS: listed} for name in names})
+    migration: Any = SimpleNamespace(source=source, target=target)
+
+    assert not copy_group_settings(migration, pytest.fail)
+    assert [resource.configs for resource in altered] == ([topics] if is_copied else [])
