@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
-from ...proto.broker_pb2 import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse
+from ...proto.broker_pb2 import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest
 from ...proto.errors import (
     CoordinatorNotAvailableError,
     ErrorCode,
@@ -118,6 +118,8 @@ class CoordinatorClient:
             return heartbeat()
 
         try:
+            if self._cluster.channels.logs_in:  # unlike a stream, a single call logs in again if it is refused
+                await self._cluster.attempt(address, "GetMetadata", MetadataRequest(), _CALL_TIMEOUT_MS)
             return await keep_open(getattr(self._cluster.channels.stub(address), name), next_heartbeat, interval_s)
         except _ANOTHER_COORDINATOR:
             self._forget(address)

@@ -1,8 +1,13 @@
-"""Logs a client in, and adds the token that it gets to all of its calls. One login serves for all brokers."""
+"""Logs a client in, and adds the token that it gets to all of its calls.
+
+One login serves for all brokers, but a broker that refuses its token gets a login of its own. Brokers do not accept
+each other's tokens if their clocks are far apart, or while only some have learned of a new secret.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import copy
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -120,8 +125,8 @@ class LoggedInStub:
 
     def __init__(self, stub: Any, login: ClientLogin) -> None:
         self._stub = stub
-        self._login = login
-        self._issued: Metadata = ()  # by this broker, after it had refused a token
+        self.login = login
+        self._has_own_login = False
         self._lock = asyncio.Lock()  # one per broker, so that a broker that hangs does not block calls to the others
 
     def __getattr__(self, name: str) -> Any:
@@ -142,7 +147,7 @@ class LoggedInStub:
                 except grpc.RpcError as error:
                     attempts += 1
                     is_refused = error_number(error) == ErrorCode.SASL_AUTHENTICATION_FAILED
-                    if not (is_refused and self._login.metadata and attempts < _ATTEMPTS):
+                    if not (is_refused and self.login.metadata and attempts < _ATTEMPTS):
                         raise
 
         return call
@@ -152,23 +157,21 @@ class LoggedInStub:
 
         :raises RequestTimedOutError: it takes longer than the call may
         """
-        if refused is None and self._login.is_good(None):
-            return self._login.metadata
+        if refused is None and self.login.is_good(None):
+            return self.login.metadata
         try:
             async with asyncio.timeout_at(ends_at), self._lock:
-                if refused is None:
-                    return await self._login.log_in(self._stub)
-                # Brokers learn of a new secret one by one, so another broker's token might be refused again.
-                if self._login.metadata is not self._issued:
-                    refused = self._login.metadata
-                self._issued = await self._login.log_in(self._stub, refused)
-                return self._issued
+                if refused is not None and not self._has_own_login:
+                    self._has_own_login = True
+                    self.login = copy.copy(self.login)
+                    self.login.make_due()
+                return await self.login.log_in(self._stub, refused)
         except TimeoutError:
             raise RequestTimedOutError("the broker has not answered the login in time") from None
 
     def _stream(self, method: Callable[..., Any]) -> Callable[..., Any]:
         def call(*arguments: Any, **options: Any) -> Any:
-            return method(*arguments, metadata=self._login.metadata, **options)
+            return method(*arguments, metadata=self.login.metadata, **options)
 
         return call
 

@@ -98,20 +98,22 @@ class Channels:
     def logs_in(self) -> bool:
         return self._login is not None
 
-    @property
-    def renew_at_s(self) -> float:
+    def renew_at_s(self, address: BrokerAddress) -> float:
         """See `ClientLogin.renew_at_s`; never for a client without a login."""
-        return math.inf if self._login is None else self._login.renew_at_s
+        return math.inf if self._login is None else self._login_at(address).renew_at_s
 
     async def new_token(self, address: BrokerAddress, timeout_ms: float) -> str:
         """Logs in again at this broker. Only for a client that `logs_in`.
 
         :raises KafkaError: that has failed
         """
-        assert self._login is not None
-        self._login.make_due()
+        self._login_at(address).make_due()
         await call(self.stub(address).GetMetadata, MetadataRequest(), timeout_ms)
-        return self._login.token
+        return self._login_at(address).token
+
+    def _login_at(self, address: BrokerAddress) -> ClientLogin:
+        stub: LoggedInStub = self.stub(address)
+        return stub.login
 
     def stub(self, address: BrokerAddress) -> Any:
         """Returns the Broker service at an address. Its ProduceStream accepts requests as bytes, see

@@ -187,7 +187,7 @@ class ProduceStream:
         return task
 
     def _open(self, address: BrokerAddress) -> Any:
-        self._renew_at_s = self._channels.renew_at_s
+        self._renew_at_s = self._channels.renew_at_s(address)
         return self._channels.stub(address).ProduceStream(wait_for_ready=False)
 
     def _use(self, call: Any, address: BrokerAddress) -> None:

@@ -41,7 +41,7 @@ class JobStream:
         stub = channels.stub(address)
         if channels.logs_in:  # unlike a stream, a single call logs in if that is due, and again if it is refused
             await single_call(stub.GetMetadata, MetadataRequest(), timeout_ms)
-        stream = cls(stub.TakeJobs(wait_for_ready=False), address, subscription, _next_login_s(channels))
+        stream = cls(stub.TakeJobs(wait_for_ready=False), address, subscription, _next_login_s(channels, address))
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 with suppress(grpc.RpcError, asyncio.InvalidStateError):  # reading tells why
@@ -60,7 +60,7 @@ class JobStream:
         :raises KafkaError: the login has failed
         """
         self.send(pb.TakeJobsRequest(login_token=await channels.new_token(self.address, timeout_ms)))
-        self.log_in_at_s = _next_login_s(channels)
+        self.log_in_at_s = _next_login_s(channels, self.address)
 
     def send(self, request: pb.TakeJobsRequest) -> None:
         self._requests.put_nowait(request)
@@ -108,6 +108,6 @@ class JobStream:
             await self._call.done_writing()
 
 
-def _next_login_s(channels: Channels) -> float:
+def _next_login_s(channels: Channels, address: BrokerAddress) -> float:
     """Returns when to renew the login. That is earlier than for other clients, because a late login loses all locks."""
-    return (asyncio.get_running_loop().time() + channels.renew_at_s) / 2
+    return (asyncio.get_running_loop().time() + channels.renew_at_s(address)) / 2

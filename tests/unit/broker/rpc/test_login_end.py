@@ -20,11 +20,15 @@ from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.security.login_token import LoginTokens
 from klamm.broker.security.sasl.exchange import LoginError
 from klamm.broker.transactions.producer_session import Liveness, ProducerSession
-from klamm.client import AsyncConsumer
+from klamm.client import AsyncAdmin, AsyncConsumer
 from klamm.client.network import login as client_login
+from klamm.client.network.coordinator import CoordinatorClient
 from klamm.client.network.login import ClientLogin
+from klamm.client.network.transport import Channels
 from klamm.client.produce.produce_stream import ProduceStream
 from klamm.client.producer import AsyncProducer, Producer
+from klamm.client.security import Security
+from klamm.client.structs import BrokerAddress
 from klamm.proto.broker_pb2 import (
     DescribeClusterRequest,
     InitProducerIdRequest,
@@ -34,7 +38,7 @@ from klamm.proto.broker_pb2 import (
 )
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.command_pb2 import ReplaceSecretCommand
-from klamm.proto.errors import SaslAuthenticationFailedError
+from klamm.proto.errors import ErrorCode, SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
 from klamm.transport.channels import client_channel
 from unit.broker.rpc.test_logins import (
@@ -46,6 +50,7 @@ from unit.broker.rpc.test_logins import (
     login_of,
     refusal,
     run,
+    serving,
     token_of,
 )
 
@@ -500,5 +505,53 @@ def test_the_login_of_an_open_stream_ends_when_the_secret_is_replaced(tmp_path: 
         cluster.run(replace_secret=ReplaceSecretCommand(secret=b"n" * 32))
         with pytest.raises(LoginError):
             check()
+
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("skew_minutes", [-60, -30, 120])
+def test_a_client_works_with_brokers_whose_clocks_disagree(tmp_path: Path, skew_minutes: int) -> None:
+    async def use_both(first: Served, second: Served) -> None:
+        clock = first.broker.context.clock
+        second.guard._logins._tokens = first.guard._logins._tokens  # as in one cluster
+        second.guard._logins._clock = cast(
+            Any, SimpleNamespace(wall_ms=lambda: clock.wall_ms() + skew_minutes * 60_000)
+        )
+        channels = Channels("test", security=Security(**login_of("PLAIN")))
+        ports = [int(served.address.rpartition(":")[2]) for served in (first, second)]
+        stubs = [channels.stub(BrokerAddress("localhost", port)) for port in ports]
+        try:
+            for stub in stubs * 3:
+                await stub.DescribeCluster(DescribeClusterRequest(), timeout=20)
+            for stub in stubs:
+                stream = stub.ProduceStream()
+                await stream.done_writing()
+                assert await stream.code() is grpc.StatusCode.OK
+        finally:
+            await channels.close()
+        assert sum(served.guard._logins.counts.successful["GRPC"] for served in (first, second)) <= 2
+
+    async def test(first: Served) -> None:
+        (tmp_path / "second").mkdir()
+        async with serving(tmp_path / "second", SASL) as second:
+            await use_both(first, second)
+
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.slow
+def test_the_session_of_a_producer_logs_in_at_a_coordinator_that_refuses_its_token(tmp_path: Path) -> None:
+    async def test(served: Served) -> None:
+        async with client_channel(served.address) as channel:
+            stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
+            heartbeat = await heartbeat_of_a_new_producer(served, stub)
+        heartbeat.producer_id += 1  # so that the coordinator responds at once
+        async with AsyncAdmin(bootstrap_servers=served.address, **login_of("PLAIN")) as admin:
+            coordinator = CoordinatorClient(admin._client(), "a", is_transactional=True)
+            await coordinator.find()
+            served.broker.cluster.run(replace_secret=ReplaceSecretCommand(secret=b"n" * 32))
+            response = await coordinator.stay_connected("HoldProducerSession", lambda: heartbeat, 3)
+        assert response.error_code == ErrorCode.PRODUCER_FENCED
 
     run(tmp_path, SASL, test)
