@@ -187,7 +187,7 @@ class KafkaError(Exception):
             return
         cls.error_code = code
         cls.grpc_status = status or cls.grpc_status
-        text = cls.__doc__ or code.name.lower()  # python -OO removes docstrings
+        text = " ".join((cls.__doc__ or code.name.lower()).split())  # python -OO removes docstrings
         cls.message = text[0].lower() + text[1:].removesuffix(".")
         ERROR_TABLE[code] = cls
 
@@ -628,7 +628,9 @@ class PreferredLeaderNotAvailableError(RetriableError, code=ErrorCode.PREFERRED_
 
 
 class GroupMaxSizeReachedError(KafkaError, code=ErrorCode.GROUP_MAX_SIZE_REACHED, status="RESOURCE_EXHAUSTED"):
-    """The group has as many members as group.max.size allows, or the user's share of the coordinator is used up."""
+    """This user's share of the group coordinator is used up, or the group is full. Close unused consumers and delete
+    unused groups, or raise the brokers' group.coordinator.max.groups, group.coordinator.max.bytes or group.max.size.
+    """
 
 
 class FencedInstanceIdError(KafkaError, code=ErrorCode.FENCED_INSTANCE_ID):

@@ -30,3 +30,11 @@ def test_codes_are_those_of_kafka(code: ErrorCode) -> None:
 
 def test_a_number_of_a_later_version_is_an_unknown_server_error() -> None:
     assert ErrorCode.of(32000) is ErrorCode.UNKNOWN_SERVER_ERROR
+
+
+def test_a_full_coordinator_names_its_settings_in_one_line() -> None:
+    """The responses to a classic join and to a commit have only the code."""
+    message = str(error_for(ErrorCode.GROUP_MAX_SIZE_REACHED))
+    assert "group.coordinator.max.groups" in message
+    assert "group.coordinator.max.bytes" in message
+    assert "\n" not in message
