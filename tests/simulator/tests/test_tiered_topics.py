@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -11,11 +12,17 @@ from typing import Any, Final
 from unittest.mock import Mock, patch
 
 import pytest
+from harness.kafka_handlers import request_of
+from kio.serial import entity_writer
 from klamm.broker.bucket.object_list import read_unlisted_footer
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import DamagedObjectError, Listed
+from klamm.broker.kafka.context import RequestContext
+from klamm.broker.kafka.handlers import fetch, list_offsets
+from klamm.broker.kafka.messages import response_schema
 from klamm.broker.membership.metadata_store import COPY_FILE
 from klamm.broker.replication.partition import Partition
+from klamm.broker.security.identity import ClientIdentity
 from klamm.broker.tiering.tiering import Tiering
 from klamm.client import (
     AsyncAdmin,
@@ -548,5 +555,37 @@ def test_downloads_keep_to_the_quota_of_their_client(kind: str, monkeypatch: pyt
 
         await it.admin.alter_client_quotas([ClientQuota({"user": "ANONYMOUS"}, {"consumer_byte_rate": 1e9})])
         assert await it.read() == list(range(30))
+
+    with_topic(scenario, brokers=1)
+
+
+@pytest.mark.parametrize("api", ["list_offsets", "fetch"])
+def test_downloads_for_a_kafka_client_count_for_its_user_and_client_id(api: str) -> None:
+    version = 7
+
+    async def read_old_records(it: Tiered, context: RequestContext) -> None:
+        if api == "list_offsets":
+            topic = {"name": "t", "partitions": [{"timestamp": it.time_of(0)}]}
+            await list_offsets.handle(request_of(api, version, replica_id=-1, topics=[topic]), context)
+        else:
+            topic = {"topic": "t", "partitions": [{"fetch_offset": 0, "partition_max_bytes": 1_000}]}
+            request = request_of(api, version, replica_id=-1, topics=[topic])
+            frame = io.BytesIO()
+            entity_writer(type(request))(frame, request)
+            fetch.handle(bytearray(frame.getvalue()), 0, context)
+
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        await it.admin.alter_client_quotas(
+            [ClientQuota({"user": "ann", "client-id": "old"}, {"consumer_byte_rate": 1})]
+        )
+        server = it.leader_node.server
+        assert server is not None
+        broker = server.components.kafka_context
+        schema = response_schema(api, version)
+        context = RequestContext(broker, ClientIdentity("User:ann"), version, "old", "/10.0.0.1", schema)
+        assert broker.quotas.download_wait_ms("ann", "old") == 0
+        await read_old_records(it, context)
+        await it.world.until(lambda: broker.quotas.download_wait_ms("ann", "old") > 0, "the download is charged")
 
     with_topic(scenario, brokers=1)
