@@ -50,6 +50,7 @@ class Movers(MoverHost):
         forwarder.service.handlers["moved"] = self._delete_moved
         forwarder.service.handlers["measure"] = self._measure
         replicas.inbox_refusal = self._inbox_refusal
+        replicas.admit_retry = self._admit_retry
 
     @property
     def all(self) -> Collection[Mover]:
@@ -61,6 +62,8 @@ class Movers(MoverHost):
         self._applied = image
         if self._is_stopped or (image.topics is before.topics and image.configs is before.configs):
             return
+        for inbox in [name for name in self._backlogs if name not in image.topics]:
+            self._backlogs.pop(inbox).cancel()
         led = {
             partition.topic_id_partition: partition
             for name, topic in image.topics.items()
@@ -83,8 +86,8 @@ class Movers(MoverHost):
     def _start(self, topic: str, key: TopicIdPartition) -> Mover:
         mover = Mover(self, topic, key)
         self._movers[key] = mover
-        if topic.endswith(INBOX_SUFFIX) and topic not in self._backlogs:
-            self._backlogs[topic] = Backlog(self.forwarder, target_name(topic), self._waiting_bytes_max)
+        if topic.endswith(INBOX_SUFFIX):
+            self._ensure_backlog(topic)
         self._tasks[mover] = asyncio.create_task(self._run(mover), name="mover")
         return mover
 
@@ -97,8 +100,6 @@ class Movers(MoverHost):
         finally:
             del self._movers[mover.name]
             del self._tasks[mover]
-            if mover.topic in self._backlogs and all(other.topic != mover.topic for other in self.all):
-                await self._backlogs.pop(mover.topic).stop()
 
     async def stop(self, *, finishes_steps: bool) -> None:
         """Stops all movers. Call it while this broker still leads, because a step that is cut short is repeated."""
@@ -109,6 +110,18 @@ class Movers(MoverHost):
         if finishes_steps and self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
         await end_tasks(*self._tasks.values())
+        while self._backlogs:
+            _, backlog = self._backlogs.popitem()
+            await backlog.stop()
+
+    def _ensure_backlog(self, inbox: str) -> Backlog:
+        if inbox not in self._backlogs:
+            self._backlogs[inbox] = Backlog(self.forwarder, target_name(inbox), self._waiting_bytes_max)
+        return self._backlogs[inbox]
+
+    def _admit_retry(self, topic: str, size_bytes: int) -> bool:
+        # A broker that shuts down still serves its workers, but must begin no measurement.
+        return self._is_stopped or self._ensure_backlog(topic + INBOX_SUFFIX).admit_retry(size_bytes)
 
     def _inbox_refusal(self, inbox: str) -> str:
         backlog = self._backlogs.get(inbox)

@@ -149,6 +149,11 @@ def _message_of(error: ErrorCode, topic: str) -> str:
         )
     if error is ErrorCode.INVALID_RECORD:
         return "the job is too large to copy, or was delayed too often, so a change of leader would end its delay"
+    if error is ErrorCode.POLICY_VIOLATION:
+        return (
+            f"too many bytes wait for {topic!r} to copy the job, so a change of leader would end its delay. "
+            "Raise the brokers' delay.max.waiting.bytes or the topic's retention.bytes"
+        )
     return error.message
 
 

@@ -98,6 +98,8 @@ class ReplicaManager:
         )
         # The movers replace this. It says why an inbox takes no more delayed records, or "" if it does.
         self.inbox_refusal: Callable[[str], str] = lambda _inbox: ""
+        # They also replace this, which says whether a topic's ladder has room for the copy of a released job.
+        self.admit_retry: Callable[[str, int], bool] = lambda _topic, _size_bytes: True
         self.appender: Final = Appender(self.partitions, clock, verifier)
         self.large_responses: Final = LargeResponses(clock)  # the listeners report theirs
         self.reader: Final = Reader(self.partitions, clock, self.in_touch, self.large_responses)

@@ -148,10 +148,13 @@ class Postponer:
                 body = None if isinstance(job, str) else retry_body(job, self._group_id, attempts, due_ms)
                 if ladder is None or body is None or len(body) + _FRAME_BYTES > bytes_max:
                     errors[offset] = ErrorCode.INVALID_RECORD
-                    core.end_postponing(offset, offset, is_copied=False)
+                elif not context.replicas.admit_retry(partition.topic, len(body)):
+                    errors[offset] = ErrorCode.POLICY_VIOLATION
                 else:
                     bodies[offset] = body
                     size_bytes += len(body)
+                if offset not in bodies:
+                    core.end_postponing(offset, offset, is_copied=False)
                 if ladder is not None and bodies and (size_bytes >= STEP_BYTES or offset == last_offset):
                     target = TopicIdPartition(ladder.topic_id, min(level, len(ladder.partitions) - 1))
                     batch = batch_of(list(bodies.values()), context.clock.wall_ms(), RETRY_FLAG)

@@ -13,6 +13,7 @@ TESTS = {
     ],
     "Retrying a released job": [
         "a_reader_delays_jobs_only_in_the_topics_of_its_queue",
+        "retries_leave_half_of_the_waiting_bytes_to_producers",
         "retries_are_compressed_and_count_against_the_quota_of_their_author",
     ],
     "Writing a dead letter": [
@@ -22,6 +23,7 @@ TESTS = {
     ],
     "Downloading from the bucket": [
         "downloads_keep_to_the_quota_of_their_client",
+        "downloads_for_a_kafka_client_count_for_its_user_and_client_id",
         "a_user_does_not_wait_behind_the_downloads_of_another",
     ],
     "Copying a queue's settings": [

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 from harness.ladder import Ladder, ladder_of
 from harness.share_leader import ADMIN, GROUP, ShareLeader, with_share_leader
-from klamm.broker.delays import retry_copy
+from klamm.broker.delays import backlog, retry_copy
 from klamm.broker.delays.ladder import RETRY_FLAG, batch_of, body_of
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.shares import postponer, share_partition
@@ -200,3 +200,24 @@ async def test_retries_are_compressed_and_count_against_the_quota_of_their_autho
         assert ladder.stored_bytes("t.ladder") == charged_bytes < 1_000
         await come_back(ladder, 2)
         assert await take(member) == [(1, 1, 1)]
+
+
+@with_share_leader()
+async def test_retries_leave_half_of_the_waiting_bytes_to_producers(leader: ShareLeader) -> None:
+    async def delay_a_job() -> ErrorCode:
+        await append(leader, body_of(0, b"a", os.urandom(6_000), []))
+        offset = (await take(member))[-1][1]
+        return await release(leader, member, offset, offset, HOUR_MS)
+
+    leader.broker.cluster.configure("t", retention_bytes="10000")  # for each of two partitions
+    with mock.patch.object(backlog, "MEASURE_SECONDS", 0.01):
+        async with ladder_of(leader) as ladder:
+            member = leader.member("a")
+            assert not await delay_a_job()
+            for _ in range(3):
+                assert await delay_a_job() is ErrorCode.POLICY_VIOLATION
+            assert ladder.stored_bytes("t.ladder") <= 10_000
+            assert leader.store.snapshots[leader.partition()].start_offset == 1, "the refused jobs stay in the queue"
+
+            await come_back(ladder, 5)
+            await ladder.until(lambda: ladder.replicas.admit_retry("t", 6_000))
