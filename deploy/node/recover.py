@@ -78,12 +78,14 @@ def _read_folders(files: Sequence[Path]) -> tuple[Survey, list[ControllerConfig]
 
 
 def _save(survey: Survey, file: str) -> None:
+    warning = "Keep the report private and delete it after the recovery: it has password hashes and secret settings."
     if file == "-":
-        print(encode_report(survey), end="")
+        print(encode_report(survey), end="", flush=True)
+        print(warning, file=sys.stderr)
         return
     write_file_atomically(RealFileSystem(), file, encode_report(survey).encode())
     log_count = sum(len(broker.logs) for broker in survey.brokers)
-    print(f"Wrote {file}, with {log_count} logs. Keep it secret: it has login keys.")
+    print(f"Wrote {file}, with {log_count} logs. Only its owner can read it.\n{warning}")
 
 
 def _recover(survey: Survey, controllers: Sequence[ControllerConfig], options: RecoverOptions) -> None:

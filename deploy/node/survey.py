@@ -30,6 +30,7 @@ from ...controller.raft.quorum_folder import new_directory_id, read_marker
 from ...controller.raft.voters import Voter
 from ...controller.recovery.folders import ControllerFolder
 from ...controller.recovery.plan import RecoveryError
+from ...proto.metadata_pb2 import ControllerSnapshot, MetadataRecord
 from ...proto.recovery_pb2 import BrokerSurvey, InternalTopic, LogSurvey, Survey
 from .config import CombinedConfig
 
@@ -142,8 +143,25 @@ def controller_folder(config: ControllerConfig, disk: DurableFiles) -> Controlle
 
 
 def encode_report(survey: Survey) -> str:
-    """Returns the text of a report. It is meant for another node, and contains the secrets in the metadata."""
-    return f"{_REPORT_BEGIN}\n{base64.encodebytes(zlib.compress(survey.SerializeToString())).decode()}{_REPORT_END}\n"
+    """Returns the text of a report, without the signing secret, which a recovered cluster can draw again.
+
+    Secret settings stay, because without them the brokers would go back to the keys and passwords in their files.
+    """
+    report = Survey()
+    report.CopyFrom(survey)
+    for broker in report.brokers:
+        _remove_signing_secret(broker.copy.records)
+    for controller in report.controllers:
+        snapshot = ControllerSnapshot.FromString(controller.state)
+        _remove_signing_secret(snapshot.records)
+        controller.state = snapshot.SerializeToString()
+    return f"{_REPORT_BEGIN}\n{base64.encodebytes(zlib.compress(report.SerializeToString())).decode()}{_REPORT_END}\n"
+
+
+def _remove_signing_secret(records: Iterable[MetadataRecord]) -> None:
+    for record in records:
+        if record.HasField("cluster"):
+            record.cluster.ClearField("secret")
 
 
 def read_report(path: Path) -> Survey:

@@ -11,10 +11,14 @@ import pytest
 from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from klamm.cluster.process.file_system import RealFileSystem
+from klamm.cluster.records import cluster_record
+from klamm.controller.decisions.state import SNAPSHOT_FORMAT, ControllerState
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node import recover
-from klamm.deploy.node.survey import load_roles, read_report
+from klamm.deploy.node.survey import encode_report, load_roles, read_report
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.metadata_pb2 import ControllerSnapshot
+from klamm.proto.recovery_pb2 import Survey
 
 TOPIC_ID = uuid4()
 
@@ -111,3 +115,27 @@ def test_all_log_directories_are_read_and_a_missing_one_is_named(
     assert "the log directory /gone of broker 1 is missing" in capsys.readouterr().err
     found = read_report(node.parent / "report").brokers[0]
     assert (found.log_dir_id, found.lacks_log_dir, len(found.logs)) == (of_broker.bytes, True, 1)
+
+
+def test_a_report_lacks_the_signing_secret(tmp_path: Path) -> None:
+    secret = b"s" * 32
+    record = cluster_record("c" * 22, secret=secret)
+    snapshot = ControllerSnapshot(format=SNAPSHOT_FORMAT, end_offset=1, records=[record])
+    survey = Survey()
+    survey.brokers.add().copy.records.append(record)
+    survey.brokers.add()
+    survey.controllers.add(state=snapshot.SerializeToString())
+    survey.controllers.add()
+    path = tmp_path / "report"
+    path.write_text(encode_report(survey))
+
+    report = read_report(path)
+    assert secret not in report.SerializeToString()
+    assert ControllerState.restore(report.controllers[0].state).image.cluster_id == "c" * 22
+    assert not report.brokers[1].HasField("copy")
+    assert not report.controllers[1].state
+
+
+def test_a_report_on_standard_output_comes_with_a_warning(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert _recover(node, save_report="-") == 0
+    assert "private" in capsys.readouterr().err
