@@ -5,10 +5,9 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
-from functools import partial
 from typing import Any, Final
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
@@ -68,9 +67,19 @@ class KafkaSide:
 
     def commit(self, group: str, topic: str, offset: int) -> None:
         wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset, "a note", 7)])
-        # librdkafka does not repeat the request while a new cluster's coordinator is loading.
-        commit = partial(self.admin.alter_consumer_group_offsets, [wanted])
-        wait_for(lambda: commit()[group].result(WAIT_S).topic_partitions[0].error is None)
+
+        # librdkafka does not repeat the request while a new cluster's coordinator is loading. With a new Apache Kafka,
+        # it can also wait for a coordinator until the request times out.
+        def is_committed() -> bool:
+            future = self.admin.alter_consumer_group_offsets([wanted], request_timeout=5)[group]
+            try:
+                return future.result(WAIT_S).topic_partitions[0].error is None
+            except KafkaException as error:
+                if error.args[0].code() != KafkaError._TIMED_OUT:
+                    raise
+                return False
+
+        wait_for(is_committed)
 
     def consumer(self, group: str, **settings: Any) -> Consumer:
         own = {"group.id": group, "auto.offset.reset": "error", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
