@@ -8,6 +8,7 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
+from klamm.broker.bucket.downloading import BROKER
 from klamm.broker.replication import offset_lookup
 from klamm.broker.replication.batches.batch_search import BatchSearch, UnsearchedBatch
 from klamm.broker.replication.partition import Partition
@@ -32,7 +33,7 @@ def look_up(node: BrokerNode, replica: Partition, timestamp: int) -> None:
     """Asks for the first offset at or after a time."""
     assert node.process is not None
     with suppress(UnsearchedBatch):
-        node.process.run(offset_lookup._list_offset, replica, timestamp, True, False, BatchSearch())
+        node.process.run(offset_lookup._list_offset, replica, timestamp, True, False, BatchSearch(), BROKER)
 
 
 async def keep_reading(world: ClusterWorld) -> None:

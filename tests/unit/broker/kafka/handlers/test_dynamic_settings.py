@@ -104,7 +104,10 @@ def test_values_of_groups_are_checked_as_by_kafka(key: str, good: str, bad: str)
     handlers = broker()
     assert alter(handlers, GROUP, "g", {key: good}) == ""
     assert alter(handlers, GROUP, "g", {key: bad}).startswith("invalid_config")
-    assert handlers.image.group_overrides("g") == {key: good}
+    expected = {key: good}
+    if good.startswith("by_duration"):  # its look-ups may download records, which count against the author
+        expected[f"{key}.author"] = " User:ANONYMOUS"
+    assert handlers.image.group_overrides("g") == expected
 
 
 def test_the_limits_for_groups_are_those_of_the_brokers_file() -> None:
