@@ -115,6 +115,7 @@ class Partition:
         self.retry_ms = 0  # the follower's last back-off time, or 0 without an error
         self.in_isr = False
         self.electable = False  # in the ISR, or an eligible leader replica (KIP-966)
+        self.last_electable_epoch = -1  # the newest leader epoch in which it was electable
         self.replication_factor = 1  # without replicas that are still being added
         self.preferred_leader: BrokerId | None = None
         self._follower_fetches: FetchQueue | None = None  # consumers that read from this follower (KIP-392)
@@ -505,6 +506,8 @@ class Partition:
         self.log.first_leader_epoch = image.first_leader_epoch
         was_in_isr, self.in_isr = self.in_isr, self.host.broker_id in image.isr
         self.electable = self.in_isr or self.host.broker_id in image.eligible_leader_replicas
+        if self.electable:
+            self.last_electable_epoch = image.leader_epoch
         if self.log.state.is_in_doubt and image.leader is not None:
             self.compaction.settle_presumed_log(is_elected=self.in_isr, leads=image.leader == self.host.broker_id)
         if self.in_isr and not was_in_isr:

@@ -165,7 +165,9 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
         position.clean_below = log.clean_below
     if partition.compaction.recopy_reason is not None:
         position.is_recopying = True
-    # An electable replica holds every committed record; see `Partition.apply_leader_response`.
-    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not partition.electable:
+    # An electable replica holds every committed record; see `Partition.apply_leader_response`. Its gaps stay
+    # harmless under the same leader. If it asked later, it could start over while that leader takes it into the ISR.
+    was_electable = partition.electable or partition.last_electable_epoch == partition.leader_epoch
+    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not was_electable:
         position.cleaned_by = log.state.cleaned_by
         position.cleaned_by_epoch = log.state.cleaned_by_epoch
