@@ -75,7 +75,9 @@ class _Results:
         likeness = _likeness(self._image, name) if kind == CONFIG_RESOURCE_TOPIC else None
         configs = self._of_topics.get(likeness)
         if configs is None:
-            described = self._context.broker.admin.configs.describe(self._image, kind, name)
+            # Topics share a complete description. A group's authors are described only if they are asked for.
+            asked_keys = keys if likeness is None else None
+            described = self._context.broker.admin.configs.describe(self._image, kind, name, asked_keys)
             if described.error:
                 return self.refused(kind, name, described.error, described.message)
             configs = [
