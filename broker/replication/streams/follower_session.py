@@ -165,9 +165,15 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
         position.clean_below = log.clean_below
     if partition.compaction.recopy_reason is not None:
         position.is_recopying = True
-    # An electable replica holds every committed record; see `Partition.apply_leader_response`. Its gaps stay
-    # harmless under the same leader. If it asked later, it could start over while that leader takes it into the ISR.
-    was_electable = partition.electable or partition.last_electable_epoch == partition.leader_epoch
-    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not was_electable:
+    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not _was_electable(partition):
         position.cleaned_by = log.state.cleaned_by
         position.cleaned_by_epoch = log.state.cleaned_by_epoch
+
+
+def _was_electable(partition: Partition) -> bool:
+    """Returns True if the replica has been electable under its current leader, so that its gaps are harmless.
+
+    It held every committed record then; see `Partition.apply_leader_response`. If it asked about its gaps later, it
+    could be told to start over while that leader takes it into the ISR.
+    """
+    return partition.electable or partition.last_electable_epoch == partition.leader_epoch
