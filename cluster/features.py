@@ -23,5 +23,7 @@ QUEUE_TOPICS_VERSION: Final = 34
 """From this level on, groups can have the setting share.queue.topics."""
 COPIED_AUTHORS_VERSION: Final = 34
 """From this level on, an administrator can name the author of a group's setting, and a start by time has an author."""
+TOPIC_IDS_VERSION: Final = 34
+"""From this level on, topics can have the setting klamm.topic.ids."""
 METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

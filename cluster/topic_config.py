@@ -17,7 +17,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final, cast
 
-from ..proto.copies import COPY_OF
+from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.delays import BINDING
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
@@ -148,6 +148,13 @@ class TopicConfig:
         "`klamm migrate promote` does.",
     )
     """It is empty unless the topic is a read-only copy."""
+    klamm_topic_ids: str = _topic_setting(
+        TOPIC_IDS,
+        PRINTABLE_TEXT,
+        default="",
+        doc="The id of the topic, followed by those of the topics that it was copied from. `klamm migrate copy` sets "
+        "it, so that `klamm sink` can continue its table after a promotion.",
+    )
     leader_replication_throttled_replicas: str = _topic_setting(
         "leader.replication.throttled.replicas",
         THROTTLED_REPLICAS,
@@ -527,6 +534,6 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     shown = key if len(key) <= 80 else key[:80] + "..."
     names = sorted(set(known) - WITHOUT_EFFECT.keys())
     near = get_close_matches(shown, names, n=1, cutoff=0.6)
-    usual = [name for name in names if name not in TIERING_KEYS]
+    usual = [name for name in names if name not in TIERING_KEYS and name != TOPIC_IDS]
     help_text = f"did you mean {near[0]}?" if near else f"known keys are {', '.join(usual)}"
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

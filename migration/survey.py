@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from ..client.structs import SCHEMAS_TOPIC
+from ..client.structs import SCHEMAS_TOPIC, ClusterInfo
+from ..cluster.features import TOPIC_IDS_VERSION
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
-from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX
+from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, topic_ids_of_copy
 from ..proto.delays import BINDING, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
@@ -19,7 +20,7 @@ from .source import Source, SourceTopic
 from .target import Target, TargetTopic
 
 _NOT_COPIED: Final = frozenset(
-    {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
+    {"min.insync.replicas", *TIERING_KEYS, COPY_OF, TOPIC_IDS, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
 )
 """These belong to the source's brokers, and not to its records."""
 _COPIED: Final = TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED
@@ -130,13 +131,21 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
     if checks_patterns:
         chosen.check(list(names), "topic of the source that the user may describe")
     defaults = target.defaults() if names - ours.keys() else {}
-    return [pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults) for name in sorted(names)]
+    cluster = source.patiently(target.admin.describe_cluster)
+    return [
+        pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster) for name in sorted(names)
+    ]
 
 
 def pair_of(
-    name: str, cluster_id: str, source: SourceTopic | None, target: TargetTopic | None, defaults: Mapping[str, str]
+    name: str,
+    cluster_id: str,
+    source: SourceTopic | None,
+    target: TargetTopic | None,
+    defaults: Mapping[str, str],
+    cluster: ClusterInfo,
 ) -> Pair:
-    """Compares a topic with its copy, or with Klamm's `defaults` if there is none yet. Pure."""
+    """Compares a topic with its copy, or with the `defaults` of Klamm's `cluster` if there is none yet. Pure."""
     pair = Pair(name, source, target)
     if pair.is_promoted:
         return pair
@@ -154,6 +163,10 @@ def pair_of(
 
     our_settings = defaults if target is None else target.settings
     changes = {COPY_OF: copy_of} if target is None else {}
+    if target is not None and cluster.metadata_version >= TOPIC_IDS_VERSION:
+        topic_ids = topic_ids_of_copy(str(target.info.topic_id), str(source.topic_id), source.settings)
+        if topic_ids != our_settings[TOPIC_IDS]:
+            changes[TOPIC_IDS] = topic_ids
     # Values are compared, and not their sources: Kafka calls what follows from log.retention.hours a default.
     for setting in source.settings.keys() & _COPIED:
         key = TOPIC_CONFIG_KEYS[setting]
@@ -178,7 +191,7 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
 
 def left_out_settings(topic: SourceTopic) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
-    return sorted(topic.set_names - _COPIED - {COPY_OF, BINDING})
+    return sorted(topic.set_names - _COPIED - {COPY_OF, TOPIC_IDS, BINDING})
 
 
 def start_over(topic: str) -> str:

@@ -18,6 +18,24 @@ FOR_DELAYS: Final = "/delays"
 RESTORE_PREFIX: Final = "backup "
 """How its value begins during a restore. A topic that exists can get such a value: the restore then asks the leaders
 whether it is still empty. Deleting it and creating it again could lose a record that a producer has just written."""
+TOPIC_IDS: Final = "klamm.topic.ids"
+"""The setting with a topic's own id, followed by those of the topics whose offsets it continues, newest first."""
+_EARLIER_IDS_MAX: Final = 20
+
+
+def earlier_topic_ids(topic_id: str, settings: Mapping[str, str]) -> list[str]:
+    """Returns the ids of the topics whose offsets this topic continues, newest first.
+
+    Tools such as MirrorMaker copy settings to topics with other offsets. So the list counts only for its first topic.
+    """
+    owner, *earlier = settings.get(TOPIC_IDS, "").split(",")
+    return earlier if owner == topic_id else []
+
+
+def topic_ids_of_copy(copy_id: str, source_id: str, source_settings: Mapping[str, str]) -> str:
+    """Returns the value of `klamm.topic.ids` for a copy."""
+    earlier = [source_id, *earlier_topic_ids(source_id, source_settings)]
+    return ",".join([copy_id, *earlier[:_EARLIER_IDS_MAX]])
 
 
 def read_only_message(topic: str) -> str:

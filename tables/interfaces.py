@@ -33,8 +33,8 @@ class RecordSource(RangeConsumer, Protocol):
         :raises KafkaError: it does not exist
         """
 
-    def is_compacted(self, topic: str) -> bool:
-        """Returns True if the topic's `cleanup.policy` includes "compact".
+    def topic_settings(self, topic: str) -> dict[str, str]:
+        """Returns the effective settings of a topic.
 
         :raises KafkaError: it does not exist
         """

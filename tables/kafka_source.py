@@ -280,10 +280,11 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         return str(UUID(int=high << 64 | low))
 
     @klamm_errors()
-    def is_compacted(self, topic: str) -> bool:
+    def topic_settings(self, topic: str) -> dict[str, str]:
         admin = AdminClient(self._settings)
         (future,) = admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, topic)]).values()
-        return "compact" in self._result(future, Operation.DESCRIBE_CONFIGS, topic)["cleanup.policy"].value
+        entries = self._result(future, Operation.DESCRIBE_CONFIGS, topic)
+        return {name: entry.value or "" for name, entry in entries.items()}
 
     def _result(self, future: Any, operation: Operation, topic: str) -> Any:
         """Returns the result of an admin call that needs this operation on the topic."""

@@ -59,10 +59,10 @@ class Source(AbstractContextManager["Source"]):
         with Admin(**self._admin_arguments) as admin:
             return str(admin.describe_topics([topic])[0].topic_id)
 
-    def is_compacted(self, topic: str) -> bool:
+    def topic_settings(self, topic: str) -> dict[str, str]:
         with Admin(**self._admin_arguments) as admin:
             (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
-        return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in entries)
+        return {entry.name: entry.value for entry in entries}
 
     def topics(self) -> set[str]:
         return self._consumer.topics()

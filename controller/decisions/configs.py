@@ -14,7 +14,7 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.features import COPIED_AUTHORS_VERSION, METADATA_VERSION, QUEUE_TOPICS_VERSION
+from ...cluster.features import COPIED_AUTHORS_VERSION, METADATA_VERSION, QUEUE_TOPICS_VERSION, TOPIC_IDS_VERSION
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
     GROUP_CONFIG_KEYS,
@@ -47,7 +47,7 @@ from ...cluster.topic_config import (
 from ...cluster.topic_names import is_internal_topic, topic_name_error
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
-from ...proto.copies import COPY_OF, copy_setting_error
+from ...proto.copies import COPY_OF, TOPIC_IDS, copy_setting_error
 from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
@@ -124,11 +124,14 @@ class KeyCheck:
         self._group_keys = dict(GROUP_CONFIG_KEYS)
         if metadata_version < QUEUE_TOPICS_VERSION:
             del self._group_keys[QUEUE_TOPICS]
+        self._topic_keys = dict(TOPIC_CONFIG_KEYS)
+        if metadata_version < TOPIC_IDS_VERSION:
+            del self._topic_keys[TOPIC_IDS]
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
         if resource_type == CONFIG_RESOURCE_TOPIC:
-            return TOPIC_CONFIG_KEYS
+            return self._topic_keys
         if resource_type == CONFIG_RESOURCE_GROUP:
             return self._group_keys
         return {key: dynamic_key(key)} if key not in CLUSTER_CONFIG_KEYS and is_dynamic(key) else CLUSTER_CONFIG_KEYS
@@ -167,7 +170,8 @@ def _changes(
             return value
         wanted[config.name] = value
     if resource.replace:
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF})  # no copy is promoted by accident
+        # No copy is promoted by accident, and none forgets its sources.
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS})
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted and (name != SHARE_START or has_copied_authors):

@@ -24,6 +24,7 @@ from pyiceberg.catalog import Catalog
 
 from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
+from ...proto.copies import earlier_topic_ids
 from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
 from ...proto.refusals import REFUSED_RESOURCE
 from ...schemas.registry_client import RegistryError
@@ -152,7 +153,9 @@ class Sink(ConsumerRebalanceListener):
         with self._connection.source() as self._source:
             names = partitions_of(self._source, [self._topic], [])
             self._topic_id = self._source.topic_id(self._topic)
-            self._upsert = self._source.is_compacted(self._topic) if upsert is None else upsert
+            settings = self._source.topic_settings(self._topic)
+            self._earlier_ids = earlier_topic_ids(self._topic_id, settings)
+            self._upsert = "compact" in settings["cleanup.policy"] if upsert is None else upsert
             self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
@@ -194,7 +197,15 @@ class Sink(ConsumerRebalanceListener):
             self._table.commit(None, {}, {name.partition: offset for name, offset in starts.items()})
 
     def _table_named(self, name: str, upsert: bool) -> SinkTable:
-        return SinkTable(self._catalog, name, self._topic, self._topic_id, upsert=upsert, prefix=self._prefix)
+        return SinkTable(
+            self._catalog,
+            name,
+            self._topic,
+            self._topic_id,
+            upsert=upsert,
+            prefix=self._prefix,
+            earlier_ids=self._earlier_ids,
+        )
 
     def _retrying(self, action: Callable[[], None], attempts: float) -> None:
         """Calls `action`, and repeats it with growing pauses after failures that may pass."""

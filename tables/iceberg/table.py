@@ -7,7 +7,7 @@ of them, because a rollback does not change properties.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ from .columns import fitted
 from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
 
 _OFFSET: Final = "klamm.offset."
+_TOPIC_ID: Final = "klamm.topic-id"
 _PROPERTIES: Final = {
     "commit.manifest-merge.enabled": "true",
     "write.metadata.delete-after-commit.enabled": "true",
@@ -37,16 +38,31 @@ _PROPERTIES: Final = {
 
 
 class SinkTable:
-    """Opens the table `name`, or creates it. An offset is that of the next record that the table lacks."""
+    """Opens the table `name`, or creates it. An offset is that of the next record that the table lacks.
 
-    def __init__(self, catalog: Catalog, name: str, topic: str, topic_id: str, *, upsert: bool, prefix: str = "_"):
+    :param earlier_ids: the topics whose offsets this one continues. The next commit takes their table over, and it then
+        refuses their sinks, because those topics may have got other records at the same offsets.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        name: str,
+        topic: str,
+        topic_id: str,
+        *,
+        upsert: bool,
+        prefix: str = "_",
+        earlier_ids: Collection[str] = (),
+    ):
         self._name = name
         self._topic_id = topic_id
+        self._earlier_ids = earlier_ids
         self._upsert = upsert
         self._prefix = prefix
         self._settings = {
             "klamm.topic": topic,
-            "klamm.topic-id": topic_id,
+            _TOPIC_ID: topic_id,
             "klamm.mode": "upsert" if upsert else "append",
             "klamm.prefix": prefix,
         }
@@ -87,9 +103,10 @@ class SinkTable:
     def _check_settings(self) -> None:
         for key, wanted in self._settings.items():
             stored = self.iceberg.metadata.properties.get(key, wanted)
-            if stored != wanted:
+            is_continued = key == _TOPIC_ID and stored in self._earlier_ids
+            if stored != wanted and not is_continued:
                 problem = f"{self._name} has {key}={stored}, and this sink {wanted}; choose another table"
-                if key == "klamm.topic-id":
+                if key == _TOPIC_ID:
                     problem = f"the topic was deleted and created again, or is in another cluster: {problem}"
                 raise SinkError(problem)
 

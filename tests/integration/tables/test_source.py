@@ -84,8 +84,9 @@ def test_ranges_end_by_position(connect: Callable[..., Any], capfd: pytest.Captu
 def test_topics_are_described(connect: Callable[..., Any], cluster: LocalCluster) -> None:
     with connect() as source, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         assert source.topic_id("orders") == str(admin.describe_topics(["orders"])[0].topic_id)
-        assert (source.is_compacted("orders"), source.is_compacted("keys")) == (False, True)
-        for ask in (source.topic_id, source.is_compacted, lambda name: partitions_of(source, [name], ())):
+        assert source.topic_settings("orders")["cleanup.policy"] == "delete"
+        assert "compact" in source.topic_settings("keys")["cleanup.policy"]
+        for ask in (source.topic_id, source.topic_settings, lambda name: partitions_of(source, [name], ())):
             with pytest.raises(errors.UnknownTopicOrPartitionError):
                 ask("missing")
 

@@ -22,11 +22,11 @@ BROKER = metadata_pb2.CONFIG_RESOURCE_BROKER
 
 def test_replacing_all_settings_promotes_no_copy_and_no_internal_topic_is_one() -> None:
     cluster = cluster_of(1)
-    cluster.create_topic("a", 1, 1, klamm_copy_of="source", retention_ms="1")
+    cluster.create_topic("a", 1, 1, klamm_copy_of="source", klamm_topic_ids="b,a", retention_ms="1")
     cluster.run(
         incremental_alter_configs={"resources": [{"resource_type": TOPIC, "resource_name": "a", "replace": True}]}
     )
-    assert dict(cluster.image.topic_overrides("a")) == {"klamm.copy.of": "source"}
+    assert dict(cluster.image.topic_overrides("a")) == {"klamm.copy.of": "source", "klamm.topic.ids": "b,a"}
     assert cluster.create_topic("__consumer_offsets", klamm_copy_of="source").error_code == ErrorCode.INVALID_CONFIG
 
 
