@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..client.operations.units import shown_value, size_text
+from ..client.operations.units import parse_size_bytes, shown_value, size_text
 from ..client.operations.wording import count_of, time_ago
 from .chosen_registry import RegistryUrl, registry_errors, required_registry, source_registry
 from .commands import command_group
@@ -59,6 +59,14 @@ Excluded = Annotated[
     list[str] | None, typer.Option("--exclude", metavar="PATTERN", help="Not these topics. Can be repeated.")
 ]
 WithoutRights = Annotated[bool, typer.Option("--without-rights", help="Leave out ACLs and quotas.")]
+Tier = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SIZE",
+        help="Tier all copies that are not compacted: keep this much of each partition on disk, such as 1GB, and the "
+        "rest in the bucket. Default: tier those that the source tiers.",
+    ),
+]
 
 
 @commands.command()
@@ -71,6 +79,7 @@ def plan(
     topics: Topics = None,
     excluded: Excluded = None,
     without_rights: WithoutRights = False,
+    tier: Tier = None,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
     as_json: Json = False,
@@ -96,6 +105,8 @@ def plan(
         print_table(*without_empty_columns(columns, rows, columns[3:]))
         needed = size_text(copy_plan.needed_bytes)
         say(f"The new copies need {needed}. The brokers have {size_text(copy_plan.free_bytes)}.")
+        if copy_plan.bucket_bytes:
+            say(f"The tiered ones put about {size_text(copy_plan.bucket_bytes)} into the bucket.")
         _say_list("Groups:", copy_plan.groups)
         _say_list("New ACLs:", copy_plan.acls)
         _say_list("New quotas:", copy_plan.quotas)
@@ -117,6 +128,7 @@ def copy(
     topics: Topics = None,
     excluded: Excluded = None,
     without_rights: WithoutRights = False,
+    tier: Tier = None,
     once: Annotated[bool, typer.Option("--once", help="End when the copies have all that the source has now.")] = False,
     again: Annotated[
         list[str] | None,
@@ -297,8 +309,16 @@ def _migration(context: typer.Context) -> Iterator[Migration]:
         registries = source_registry(url, properties), required_registry(context, given["registry_url"])
     settings = ClientSettings.at(str(servers), properties)
     chosen = Selection(given["topics"] or (), given["excluded"] or ())
+    tier_bytes = _parse_tier(given.get("tier"))
     with _target(given["bootstrap_servers"]) as target, closing(Source(settings)) as source:
-        yield Migration(source, target, chosen, not given.get("without_rights"), registries)
+        yield Migration(source, target, chosen, not given.get("without_rights"), registries, tier_bytes=tier_bytes)
+
+
+def _parse_tier(text: str | None) -> int | None:
+    try:
+        return None if text is None else parse_size_bytes(text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--tier") from None
 
 
 def _say_aside(text: str) -> None:

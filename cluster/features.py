@@ -25,5 +25,7 @@ COPIED_AUTHORS_VERSION: Final = 34
 """From this level on, an administrator can name the author of a group's setting, and a start by time has an author."""
 TOPIC_IDS_VERSION: Final = 34
 """From this level on, topics can have the setting klamm.topic.ids."""
+TIERED_COPIES_VERSION: Final = 34
+"""From this level on, a topic can be tiered while it is a read-only copy."""
 METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

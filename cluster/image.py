@@ -35,6 +35,7 @@ from ..proto.metadata_pb2 import (
 )
 from ..proto.security_pb2 import ClientQuota
 from .broker import BrokerRegistration, Endpoint
+from .features import TIERED_COPIES_VERSION
 from .invariant import InvariantError, invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
@@ -255,9 +256,12 @@ class MetadataImage:
         With `broker_id`, the dynamic settings of that broker take precedence over the cluster-wide ones.
         """
         defaults = self.cluster_config() if broker_id is None else self.broker_config(broker_id)
-        return TopicConfig.resolve(
+        config = TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )
+        if config.klamm_copy_of and self.metadata_version < TIERED_COPIES_VERSION:
+            return replace(config, remote_storage_enable=False)
+        return config
 
     def broker_config(self, broker_id: BrokerId) -> Mapping[str, str]:
         """Returns the dynamic settings of one broker: its own, and the cluster-wide ones that it does not override."""

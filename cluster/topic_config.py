@@ -47,6 +47,7 @@ NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
 REMOTE_STORAGE_ENABLE: Final = "remote.storage.enable"
 SEGMENT_BYTES: Final = 2**30
+_TIERED_SEGMENT_BYTES: Final = 64 << 20
 _AS_RETENTION: Final = -2
 _DEFAULT_REPLICATION_FACTOR_MAX: Final = 3
 
@@ -354,8 +355,20 @@ class TopicConfig:
 
     @property
     def tiered(self) -> bool:
-        """True if its history is in the bucket. A copy keeps everything on disk until it is promoted."""
-        return self.remote_storage_enable and not self.klamm_copy_of
+        """True if its history is in the bucket."""
+        return self.remote_storage_enable
+
+    @property
+    def has_retention(self) -> bool:
+        """True if retention.ms and retention.bytes delete records. A copy follows the start of its source instead."""
+        return self.deleted and not self.klamm_copy_of
+
+    @property
+    def segment_bytes_max(self) -> int:
+        """The size of a full segment. The default is smaller in a tiered topic, whose disks drop whole segments."""
+        if self.tiered and self.segment_bytes == SEGMENT_BYTES:
+            return max(_TIERED_SEGMENT_BYTES, self.batch_bytes_max)
+        return self.segment_bytes
 
     @property
     def kept_on_disk_ms(self) -> int:

@@ -87,7 +87,7 @@ def _differing_batch(migration: Migration, partition: TopicPartition, end: int) 
     def read(side: Source | Target) -> Iterator[_Batch]:
         for fetched in _fetches(migration, side, partition, start, end):
             for position, header in batches(fetched.records):
-                if header.base_offset < end:
+                if header.base_offset < end and header.record_count:  # reads from a disk leave empty batches out
                     records = fetched.records[position + HEADER_SIZE : position + header.size_bytes]
                     yield _Batch(header.replace(partition_leader_epoch=0), records)
 
@@ -149,6 +149,8 @@ def _fetches(
         fetched = side.read(partition, offset, committed=end is None)
         if fetched.bounds.end < (end or 0):  # a new leader may not know yet how much is committed
             raise OffsetNotAvailableError(f"{partition} no longer reaches offset {end}")
+        if end is not None:
+            fetched.require_records(partition, offset)
         return fetched
 
     while end is None or offset < end:

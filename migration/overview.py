@@ -8,17 +8,21 @@ from typing import Final
 
 from ..client.operations.units import size_text
 from ..client.structs import LATEST, SCHEMAS_TOPIC, NewTopic
-from ..proto.copies import COPY_OF
+from ..cluster.topic_config import TopicConfig
+from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
 from .groups import behind
+from .history_size import history_sizes
 from .partition_copy import REFRESH_S
 from .rights import acls_of, missing_quotas
-from .source import Bounds
+from .source import Bounds, Source
 from .survey import Migration, Pair, Selection, left_out_settings
 from .target import Note, Target, now_ms
+from .tiering import bytes_on_disk, why_not_tiered
 from .verification import schemas_to_copy, snapshot
 
+_Sizes = Mapping[TopicPartition, int]
 _Ends = Mapping[TopicPartition, int]
 _CAUGHT_UP_MS: Final = 1000 * REFRESH_S
 _NO_COPIER: Final = "nothing copies it. Run `klamm migrate copy`, or look at its output"
@@ -49,7 +53,8 @@ class Plan:
     quotas: list[str] = field(default_factory=list)
     schema_versions: int = 0
     users_without_password: list[str] = field(default_factory=list)
-    needed_bytes: int = 0  # for all replicas
+    needed_bytes: int = 0  # on the disks, for all replicas
+    bucket_bytes: int = 0  # of the new copies that are tiered
     free_bytes: int = 0
     warnings: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -57,17 +62,9 @@ class Plan:
 
 def plan(migration: Migration) -> Plan:
     """Returns what a copy would do, after reading both sides."""
-    source = migration.source
     now = snapshot(migration)
-    sizes = source.patiently(source.sizes)
     planned = Plan(groups=[group.name for group in now.groups])
-    for pair in now.pairs:
-        _plan_topic(migration.target, pair, sizes, planned)
-
-    for log_dirs in migration.target.admin.describe_log_dirs().values():
-        planned.free_bytes += sum(log_dir.usable_bytes or 0 for log_dir in log_dirs)
-    if planned.needed_bytes > planned.free_bytes:
-        planned.problems.append(f"the copies need {size_text(planned.needed_bytes)}; give the brokers larger disks")
+    _plan_topics(migration, now.pairs, planned)
 
     schemas = schemas_to_copy(migration)
     planned.schema_versions = len(schemas.added)
@@ -81,21 +78,48 @@ def plan(migration: Migration) -> Plan:
     return planned
 
 
-def _plan_topic(target: Target, pair: Pair, sizes: Mapping[TopicPartition, int], planned: Plan) -> None:
-    """Adds a topic to the plan. `sizes` is empty if the source does not tell them."""
+def _plan_topics(migration: Migration, pairs: Sequence[Pair], planned: Plan) -> None:
+    """Adds the topics to the plan, and checks that the new copies fit on the disks."""
+    target = migration.target
+    defaults = target.defaults()
+    disk_sizes = migration.source.patiently(migration.source.sizes)
+    for pair in pairs:
+        settings = defaults if pair.target is None else pair.target.settings
+        config = TopicConfig.resolve({**settings, **pair.changes})
+        _plan_topic(migration, pair, config, disk_sizes, planned)
+
+    for log_dirs in target.admin.describe_log_dirs().values():
+        planned.free_bytes += sum(log_dir.usable_bytes or 0 for log_dir in log_dirs)
+    if planned.needed_bytes > planned.free_bytes:
+        way_out = "give the brokers larger disks, or keep less on them with a bucket and --tier"
+        planned.problems.append(f"the copies need {size_text(planned.needed_bytes)}; {way_out}")
+
+    if reason := why_not_tiered(target.admin.describe_cluster()):
+        for pair in pairs:
+            if pair.source is not None and TopicConfig.resolve(pair.source.settings).tiered and not pair.is_promoted:
+                planned.warnings.append(f"{pair.name} is tiered, but all of its copy stays on disk, because {reason}.")
+
+
+def _plan_topic(migration: Migration, pair: Pair, config: TopicConfig, disk_sizes: _Sizes, planned: Plan) -> None:
+    """Adds a topic to the plan.
+
+    :param config: the settings that its copy will have
+    :param disk_sizes: empty if the source does not tell them
+    """
     partitions = 0 if pair.source is None else pair.source.partitions
-    size_bytes = sum(sizes.get(TopicPartition(pair.name, number), 0) for number in range(partitions))
+    size_bytes, replica_bytes = _sizes_of(migration.source, pair, config, disk_sizes)
     problem = pair.problem
     action = "promoted" if pair.is_promoted else "continue"
     if pair.target is None and not problem:
         try:
             wanted = NewTopic(pair.name, partitions, topic_configs=pair.changes)
-            [validated] = target.admin.create_topics([wanted], validate_only=True)
+            [validated] = migration.target.admin.create_topics([wanted], validate_only=True)
         except KafkaError as error:
             problem = f"Klamm would refuse it: {error}"
         else:
             action = "create"
-            planned.needed_bytes += size_bytes * validated.replication_factor
+            planned.needed_bytes += replica_bytes * validated.replication_factor
+            planned.bucket_bytes += size_bytes if config.tiered else 0
     if problem:
         action = "stop"
         planned.problems.append(f"{pair.name}: {problem}")
@@ -104,11 +128,28 @@ def _plan_topic(target: Target, pair: Pair, sizes: Mapping[TopicPartition, int],
         name=pair.name,
         action=action,
         partitions=partitions,
-        size_bytes=size_bytes if sizes else None,
-        settings={name: value for name, value in pair.changes.items() if name != COPY_OF},
-        left_out_settings=[] if pair.source is None else left_out_settings(pair.source),
+        size_bytes=size_bytes if disk_sizes else None,
+        settings={name: value for name, value in pair.changes.items() if name not in (COPY_OF, TOPIC_IDS)},
+        left_out_settings=[] if pair.source is None else left_out_settings(pair.source, is_tiered=config.tiered),
     )
     planned.topics.append(topic)
+
+
+def _sizes_of(source: Source, pair: Pair, config: TopicConfig, disk_sizes: _Sizes) -> tuple[int, int]:
+    """Returns the bytes of a topic in both tiers of the source, and how many one replica of its copy keeps on disk."""
+    if pair.source is None:
+        return 0, 0
+    partitions = [TopicPartition(pair.name, number) for number in range(pair.source.partitions)]
+    source_config = TopicConfig.resolve(pair.source.settings)
+    history: _Sizes = history_sizes(source, partitions) if source_config.tiered and not pair.source.error else {}
+    size_bytes = 0
+    replica_bytes = 0
+    for partition in partitions:
+        disk_bytes = disk_sizes.get(partition, 0)
+        history_bytes = history.get(partition, 0)
+        size_bytes += disk_bytes + history_bytes
+        replica_bytes += bytes_on_disk(config, source_config, disk_bytes, history_bytes)
+    return size_bytes, replica_bytes
 
 
 def _plan_rights(migration: Migration, planned: Plan) -> None:

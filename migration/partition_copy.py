@@ -181,8 +181,10 @@ class PartitionCopy:
 
     def _check_last(self, theirs: RecordBatchHeader) -> None:
         """Checks that this batch of the source is the last one of the copy."""
-        records = self._migration.target.read(self.name, self.end - 1, committed=False).records
-        ours = [header for _, header in batches(records)]
+        fetched = self._migration.target.read(self.name, self.end - 1, committed=False)
+        if "compact" not in self.settings["cleanup.policy"]:
+            fetched.require_records(self.name, self.end - 1)
+        ours = [header for _, header in batches(fetched.records)]
         is_same = not ours or is_same_batch(theirs, ours[0])
         if theirs.next_offset != self.end or not is_same:
             raise _DivergedError(f"the source has lost records, and now has others at offset {self.end - 1}")

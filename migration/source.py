@@ -32,7 +32,8 @@ from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserSc
 from kio.schema.fetch.v13.request import FetchPartition, FetchRequest, FetchTopic
 from kio.schema.list_config_resources.v1.request import ListConfigResourcesRequest
 from kio.schema.list_groups.v4.request import ListGroupsRequest
-from kio.schema.list_offsets.v6.request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kio.schema.list_offsets.v6 import request as list_offsets_v6
+from kio.schema.list_offsets.v8 import request as list_offsets_v8
 from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
@@ -50,6 +51,7 @@ from ..proto.errors import (
     KafkaError,
     LeaderNotAvailableError,
     NetworkError,
+    OffsetNotAvailableError,
     error_for,
 )
 from ..proto.identifiers import NONE_ID, TopicPartition
@@ -69,6 +71,7 @@ _RESOURCES_PER_REQUEST: Final = 200
 _DEFAULT_CONFIG: Final = 5
 _GROUP_CONFIG: Final = 8
 _ANY: Final = 1
+_EARLIEST_LOCAL: Final = -4
 _ABOUT_SETTINGS: Final = (DescribeClientQuotasRequest, ListConfigResourcesRequest)
 _OFFSETS_TOPIC: Final = "__consumer_offsets"
 
@@ -125,6 +128,14 @@ class Fetched(NamedTuple):
     bounds: Bounds
     aborted: Sequence[AbortedTransaction] = ()
     diverged_at: int = NONE_ID
+
+    def require_records(self, partition: TopicPartition, offset: int) -> None:
+        """Checks a read below the end of a log, which is empty while the broker still waits for its bucket.
+
+        :raises OffsetNotAvailableError: it is empty, and must be repeated
+        """
+        if not self.records:
+            raise OffsetNotAvailableError(f"offset {offset} of {partition} has not arrived from the bucket yet")
 
 
 class _Leader(NamedTuple):
@@ -257,7 +268,7 @@ class Source:
         return {name: Bounds(starts[name], stables[name], ends[name]) for name in partitions}
 
     def sizes(self) -> dict[TopicPartition, int]:
-        """Returns the bytes of each partition's largest replica. It is empty for a user who may not know them."""
+        """Returns the bytes of each partition's largest replica on disk, if the user may know them."""
         sizes: dict[TopicPartition, int] = {}
         for broker_id in self._brokers:
             for folder in self._ask(broker_id, _build(DescribeLogDirsRequest, topics=None)).results:
@@ -265,15 +276,24 @@ class Source:
                     sizes[name] = max(sizes.get(name, 0), replica.partition_size)
         return sizes
 
+    def history_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, range]:
+        """Returns the offsets that only the source's bucket has. Kafka tells them from 3.5 on (KIP-405)."""
+        if not self._serves(list_offsets_v8.ListOffsetsRequest):
+            return {}
+        starts = self._offsets(partitions, EARLIEST)
+        local_starts = self._offsets(partitions, _EARLIEST_LOCAL)
+        return {name: range(starts[name], local_starts[name]) for name in partitions}
+
     def _offsets(
         self, partitions: Iterable[TopicPartition], timestamp: int, *, committed: bool = False
     ) -> dict[TopicPartition, int]:
         """Returns the offset of each partition at this time, with one request for each leader."""
+        schema = list_offsets_v8 if timestamp == _EARLIEST_LOCAL else list_offsets_v6
         by_leader: dict[int, dict[str, list[Any]]] = {}
         for name in partitions:
             leader = self._leaders[name]
             query = _build(
-                ListOffsetsPartition,
+                schema.ListOffsetsPartition,
                 partition_index=name.partition,
                 current_leader_epoch=leader.epoch,
                 timestamp=timestamp,
@@ -284,9 +304,12 @@ class Source:
         offsets = {}
         for broker_id, by_topic in by_leader.items():
             topics = tuple(
-                _build(ListOffsetsTopic, name=topic, partitions=tuple(queries)) for topic, queries in by_topic.items()
+                _build(schema.ListOffsetsTopic, name=topic, partitions=tuple(queries))
+                for topic, queries in by_topic.items()
             )
-            request = _build(ListOffsetsRequest, replica_id=NONE_ID, isolation_level=int(committed), topics=topics)
+            request = _build(
+                schema.ListOffsetsRequest, replica_id=NONE_ID, isolation_level=int(committed), topics=topics
+            )
             response = self._ask(broker_id, request)
             for name, partition in _by_partition(response.topics).items():
                 self._check(partition, f"{name} at the source", Operation.DESCRIBE, name.topic)

@@ -18,6 +18,7 @@ from ..proto.identifiers import TopicPartition
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
+from .tiering import FOLLOWED_KEYS, tiering_changes, why_not_tiered
 
 _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, TOPIC_IDS, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
@@ -80,6 +81,7 @@ class Migration:
     topics: Selection
     with_rights: bool = True
     registries: tuple[RegistryClient, RegistryClient] | None = None
+    tier_bytes: int | None = None  # tier all copies that can be tiered, with this much of a partition on disk
 
 
 class Pair(NamedTuple):
@@ -117,7 +119,7 @@ class Pair(NamedTuple):
 def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
     """Returns the chosen topics of the source, and the copies whose topic is no longer there.
 
-    :raises KafkaConfigurationError: a pattern matches nothing
+    :raises KafkaConfigurationError: a pattern matches nothing, or Klamm cannot tier the copies as asked
     """
     source = migration.source
     target = migration.target
@@ -132,8 +134,11 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         chosen.check(list(names), "topic of the source that the user may describe")
     defaults = target.defaults() if names - ours.keys() else {}
     cluster = source.patiently(target.admin.describe_cluster)
+    if migration.tier_bytes is not None and (reason := why_not_tiered(cluster)):
+        raise KafkaConfigurationError(f"--tier cannot be used, because {reason}")
     return [
-        pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster) for name in sorted(names)
+        pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
+        for name in sorted(names)
     ]
 
 
@@ -144,6 +149,7 @@ def pair_of(
     target: TargetTopic | None,
     defaults: Mapping[str, str],
     cluster: ClusterInfo,
+    tier_bytes: int | None,
 ) -> Pair:
     """Compares a topic with its copy, or with the `defaults` of Klamm's `cluster` if there is none yet. Pure."""
     pair = Pair(name, source, target)
@@ -175,6 +181,8 @@ def pair_of(
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
         if key.normalized(value) != key.normalized(our_settings[setting]):
             changes[setting] = value
+    if not why_not_tiered(cluster):
+        changes |= tiering_changes(source.settings, {**our_settings, **changes}, tier_bytes)
     return pair._replace(changes=dict(sorted(changes.items())))
 
 
@@ -189,9 +197,10 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
     return ""
 
 
-def left_out_settings(topic: SourceTopic) -> list[str]:
+def left_out_settings(topic: SourceTopic, *, is_tiered: bool) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
-    return sorted(topic.set_names - _COPIED - {COPY_OF, TOPIC_IDS, BINDING})
+    copied = _COPIED | FOLLOWED_KEYS if is_tiered else _COPIED
+    return sorted(topic.set_names - copied - {COPY_OF, TOPIC_IDS, BINDING})
 
 
 def start_over(topic: str) -> str:

@@ -1,6 +1,7 @@
 """What brokers and clients agree on about topics that are copies, whose records have the offsets of their source. Pure.
 
 Only `Admin.append_copy` writes to a copy, and retention is off. Reading, commits, DeleteRecords and compaction work.
+So does tiering: the local retention applies, and the bucket keeps the rest.
 """
 
 from __future__ import annotations

@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ...cluster.topic_config import SEGMENT_BYTES, TopicConfig
+from ...cluster.topic_config import TopicConfig
 
 _DAY_MS = 24 * 60 * 60 * 1000
-_TIERED_SEGMENT_BYTES = 64 << 20
-"""The disk can drop only whole segments."""
 _NEVER = 2**62
 """Kafka writes "never" as the largest long. Values close to that mean the same."""
 
@@ -39,19 +37,15 @@ class LogConfig:
     @classmethod
     def from_topic_config(cls, topic_config: TopicConfig) -> LogConfig:
         """Takes the settings that logs need from those of their topic."""
-        deleted = topic_config.deleted and not topic_config.klamm_copy_of  # a copy follows the start of its source
         max_lag_ms = topic_config.max_compaction_lag_ms
         segment_ms = topic_config.segment_ms
         if topic_config.compacted:  # the active segment is never compacted, so its age is limited
             segment_ms = min(segment_ms, max_lag_ms)
-        segment_bytes = topic_config.segment_bytes
-        if topic_config.tiered and segment_bytes == SEGMENT_BYTES:
-            segment_bytes = max(_TIERED_SEGMENT_BYTES, topic_config.batch_bytes_max)
         kept_ms = topic_config.kept_on_disk_ms
         kept_bytes = topic_config.kept_on_disk_bytes
-        drops = deleted or topic_config.tiered  # without a cleanup policy, the bucket keeps everything
+        drops = topic_config.has_retention or topic_config.tiered  # without retention, the bucket keeps everything
         return cls(
-            segment_bytes=segment_bytes,
+            segment_bytes=topic_config.segment_bytes_max,
             segment_ms=segment_ms,
             segment_index_bytes=topic_config.segment_index_bytes,
             index_interval_bytes=topic_config.index_interval_bytes,

@@ -64,8 +64,8 @@ def retained_from(
         now_ms=now_ms,
         log_start_offset=Offset(0),
         high_watermark=high_watermark,
-        retention_ms=config.retention_ms if config.deleted and config.retention_ms >= 0 else None,
-        retention_bytes=config.retention_bytes if config.deleted and config.retention_bytes >= 0 else None,
+        retention_ms=config.retention_ms if config.has_retention and config.retention_ms >= 0 else None,
+        retention_bytes=config.retention_bytes if config.has_retention and config.retention_bytes >= 0 else None,
     )
     return parts[count - 1].end_offset if count else 0
 

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import bucket, copies, delays, restore, sdk_programs, shares, streams_group
+from simulator.worlds import bucket, copies, delays, restore, sdk_programs, shares, streams_group, tiered_copies
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
@@ -32,6 +32,7 @@ GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
     "restore": restore.play,
     "delays": delays.play,
     "copies": copies.play,
+    "tiered_copies": tiered_copies.play,
     "bucket": bucket.play,
     "programs": sdk_programs.play,
 }
@@ -125,7 +126,7 @@ def run_seeds(seeds: Iterable[int], damage: Kinds = None, only: str | None = Non
             continue
         results.append(_run_cluster(seed, damage))
         results += map(_run_history, histories_of(seed))
-        too_slow = ("restore", "copies", "programs") if index else ("restore",)
+        too_slow = ("restore", "copies", "tiered_copies", "programs") if index else ("restore",)
         results += (_run_group(world, seed) for world in GROUP_WORLDS if world not in too_slow)
     return results
 

@@ -1,15 +1,16 @@
-"""Bugs in the appends to a topic that is a copy. They are hunted in the small world of copies."""
+"""Bugs in the appends to a topic that is a copy. They are hunted in the worlds of copies."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from klamm.broker.replication import copies
+from klamm.broker.tiering import rules
 from simulator.mutants.mutant import Change, Mutant, rewrite
 
 
-def _mutant(name: str, does: str, breaks: str, *changes: Change) -> Mutant:
-    return Mutant(name, does, breaks, (48,), changes, world="copies")
+def _mutant(name: str, does: str, breaks: str, *changes: Change, world: str = "copies") -> Mutant:
+    return Mutant(name, does, breaks, (48,), changes, world=world)
 
 
 MUTANTS: Final = (
@@ -24,5 +25,12 @@ MUTANTS: Final = (
         "A copy jumps to the start of its source, and keeps the transactions whose markers it has missed.",
         "Consumers with read_committed wait for ever.",
         rewrite(copies, "_jump", ("entry.transaction_start is not None", "False")),
+    ),
+    _mutant(
+        "tiered_copy_has_retention",
+        "The leader of a tiered copy applies retention.bytes to the bucket.",
+        "The copy lacks records that its source still has.",
+        rewrite(rules, "retained_from", ("config.has_retention and config.retention_bytes", "config.retention_bytes")),
+        world="tiered_copies",
     ),
 )
