@@ -227,6 +227,7 @@ class PartitionInfo(NamedTuple):
     removing_replicas: tuple[int, ...]
     eligible_leader_replicas: tuple[int, ...]
     unclean_leader_epoch: int = -1  # of the newest unclean election; -1: there was none
+    gaps: tuple[range, ...] = ()  # the offsets that restores and forced promotions have left unused
 
 
 class TopicInfo(NamedTuple):

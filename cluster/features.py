@@ -27,5 +27,7 @@ TOPIC_IDS_VERSION: Final = 34
 """From this level on, topics can have the setting klamm.topic.ids."""
 TIERED_COPIES_VERSION: Final = 34
 """From this level on, a topic can be tiered while it is a read-only copy."""
+OFFSET_GAPS_VERSION: Final = 34
+"""From this level on, topics can have the setting klamm.offset.gaps."""
 METADATA_VERSION: Final = 34
 """The newest level that this release supports."""

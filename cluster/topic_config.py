@@ -20,6 +20,7 @@ from typing import Final, cast
 from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.delays import BINDING
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
+from ..proto.offset_gaps import OFFSET_GAPS, SETTING_LENGTH_MAX, check_setting
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
 from .config_key import (
     BOOLEAN,
@@ -155,6 +156,13 @@ class TopicConfig:
         default="",
         doc="The id of the topic, followed by those of the topics that it was copied from. `klamm migrate copy` sets "
         "it, so that `klamm sink` can continue its table after a promotion.",
+    )
+    klamm_offset_gaps: str = _topic_setting(
+        OFFSET_GAPS,
+        ValueType("string", check_setting, length_max=SETTING_LENGTH_MAX),
+        default="",
+        doc="The offsets that a restore or a forced promotion has left unused, which do not count as records or as "
+        "lag. Those commands set it. Do not change it, or give it to another topic.",
     )
     leader_replication_throttled_replicas: str = _topic_setting(
         "leader.replication.throttled.replicas",

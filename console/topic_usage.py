@@ -18,6 +18,7 @@ from ..client.operations.partitions import name_of
 from ..client.structs import EARLIEST, LATEST, OffsetAndMetadata, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
+from ..proto.offset_gaps import offsets_between
 from .site import OFFSETS_MS_MAX, if_allowed
 
 _GROUPS_AT_ONCE: Final = 16
@@ -38,13 +39,14 @@ class Offsets:
 
         They include markers, and records that compaction has removed.
         """
-        starts = self._sum(topic, EARLIEST)
-        ends = self._sum(topic, LATEST)
-        return None if starts is None or ends is None else max(0, ends - starts)
-
-    def _sum(self, topic: TopicInfo, time: int) -> int | None:
-        offsets = [self.at(topic.name, partition.partition, time) for partition in topic.partitions]
-        return None if None in offsets else sum(offset or 0 for offset in offsets)
+        count = 0
+        for partition in topic.partitions:
+            start = self.at(topic.name, partition.partition, EARLIEST)
+            end = self.at(topic.name, partition.partition, LATEST)
+            if start is None or end is None:
+                return None
+            count += offsets_between(start, end, partition.gaps)
+        return count
 
 
 @dataclass(slots=True)

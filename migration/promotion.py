@@ -6,10 +6,12 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from ..client.operations.partitions import gaps_by_partition
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from ..proto.copies import COPY_OF
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError
+from ..proto.offset_gaps import offsets_between
 from .copier import Copier
 from .survey import Migration, Selection
 from .target import PROMOTIONS, Target, TargetTopic, now_ms
@@ -50,14 +52,15 @@ def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None
         if verification.changes and not keep_changes:  # a group that was reset at the source would skip records
             _refuse([*verification.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
 
-    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]))
+    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]), leaves_gap=False)
     promotion.warnings += _share_group_warnings(first)
     return promotion
 
 
-def promote_as_they_are(target: Target, chosen: Selection) -> Promotion:
+def promote_as_they_are(target: Target, chosen: Selection, *, leaves_gap: bool = True) -> Promotion:
     """Promotes without asking the source, and aborts the transactions that are open in the copies.
 
+    :param leaves_gap: False if the copies are known to have all records of the source
     :raises KafkaConfigurationError: a pattern matches no copy
     """
     topics = chosen.copies_in(target)
@@ -74,6 +77,8 @@ def promote_as_they_are(target: Target, chosen: Selection) -> Promotion:
 
     partitions = [partition for topic in copies.values() for partition in topic.partitions]
     target.commit(PROMOTIONS, target.offsets(partitions, LATEST))
+    if leaves_gap:
+        target.leave_gaps([topic.info for topic in copies.values() if not topic.is_for_delays])
     # An inbox comes after its ladder, and that after its topic, because records move on as soon as they are bound.
     for name in sorted(copies, key=lambda name: (copies[name].is_for_delays, name.endswith(INBOX_SUFFIX))):
         target.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes[name])])
@@ -163,7 +168,8 @@ def _expiring(target: Target, topic: TargetTopic) -> str:
     first_kept = target.offsets(topic.partitions, LATEST)  # for partitions in which all records are too old
     first_kept |= target.offsets(topic.partitions, now_ms() - retention_ms)
     starts = target.offsets(topic.partitions, EARLIEST)
-    count = sum(first_kept[partition] - start for partition, start in starts.items())
+    gaps = gaps_by_partition(topic.info.partitions)
+    count = sum(offsets_between(start, first_kept[name], gaps.get(name, ())) for name, start in starts.items())
     if count <= 0:
         return ""
     return f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."

@@ -12,16 +12,18 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
 
-from ..client.admin import Admin
+from ..client.admin import Admin, AsyncAdmin
 from ..client.config import admin_config
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
+from ..client.operations.offset_gaps import leave_gap, move_groups_past
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
 from ..cluster.topic_config import TOPIC_CONFIG_KEYS
 from ..proto import broker_pb2 as pb
 from ..proto.copies import COPY_OF, FOR_DELAYS
 from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
+from ..proto.offset_gaps import Gaps
 from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
 
 NOTES: Final = "klamm-migrate"
@@ -93,6 +95,7 @@ class Target:
     def __init__(self, bootstrap_servers: str | None) -> None:
         arguments: dict[str, Any] = {"bootstrap_servers": bootstrap_servers, "client_id": "klamm-migrate"}
         self.admin: Final = Admin(**arguments)
+        self._arguments = arguments
         self._config = admin_config(arguments)
         self._cluster: ClusterClient | None = None
 
@@ -167,6 +170,18 @@ class Target:
         bounds = Bounds(response.log_start_offset, response.last_stable_offset, response.high_watermark)
         aborted = [AbortedTransaction(entry.first_offset, entry.producer_id) for entry in response.aborted_transactions]
         return Fetched(response.records, bounds, aborted)
+
+    def leave_gaps(self, copies: Iterable[TopicInfo]) -> None:
+        """Ends these copies with a gap, and moves the groups that had caught up past it."""
+
+        async def leave() -> None:
+            async with AsyncAdmin(**self._arguments) as admin:
+                gaps: dict[TopicPartition, Gaps] = {}
+                for topic in copies:
+                    gaps.update(await leave_gap(admin, topic))
+                await move_groups_past(admin, gaps, excluded=(NOTES, PROMOTIONS))
+
+        loop_thread().run(leave())
 
     def offsets_of(self, group: str, *, is_share_group: bool = False) -> dict[TopicPartition, int]:
         """Returns the committed offsets of a group, or the start offsets of a share group."""

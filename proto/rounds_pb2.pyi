@@ -496,10 +496,13 @@ class RestorePlan(_message.Message):
     OLD_CLUSTER_ID_FIELD_NUMBER: _builtins.int
     RACKS_FIELD_NUMBER: _builtins.int
     NEWEST_NUMBER_FIELD_NUMBER: _builtins.int
+    RESTORED_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     old_cluster_id: _builtins.str
     newest_number: _builtins.int
     """of the old cluster's rounds at that time; a later one shows that it still runs"""
+    restored_ms: _builtins.int
+    """when the first machine was restored, which decides where the gaps end"""
     @_builtins.property
     def round(self) -> Global___Round: ...
     @_builtins.property
@@ -514,10 +517,11 @@ class RestorePlan(_message.Message):
         old_cluster_id: _builtins.str = ...,
         racks: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         newest_number: _builtins.int = ...,
+        restored_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["round", b"round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

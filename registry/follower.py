@@ -102,7 +102,7 @@ class Follower:
             node = replay.apply(record)
             if node is not None and node in self.awaited:
                 self.awaited[node] = True
-        replay.position = position
+        replay.advance_to(position)
 
     def _new_replay(self) -> Replay:
         return Replay(State(self._default_level), self._info.topic_id, self._counters)

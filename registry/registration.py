@@ -255,11 +255,11 @@ def _find(state: State, answers: Answers, submission: Submission, versions: list
 def _id_for(state: State, context: str, content: Content) -> int:
     same = {version.id for version in state.with_guid(content.guid()) if version.context == context}
     known = [schema_id for schema_id in same if state.with_id(context, schema_id)[-1].content == content]
-    return min(known, default=state.highest_ids.get(context, 0) + 1)
+    return min(known, default=max(state.highest_ids.get(context, 0), state.id_floor) + 1)
 
 
 def _next_version(state: State, subject: str) -> int:
-    return max(state.subjects.get(subject, ()), default=0) + 1
+    return max([state.id_floor, *state.subjects.get(subject, ())]) + 1
 
 
 def _add(version: Version, warnings: list[str], removes: tuple[Item, ...] = ()) -> Decision:

@@ -24,6 +24,7 @@ class State:
         self.configs: dict[str, Json] = {}
         self.modes: dict[str, str] = {}
         self.highest_ids: dict[str, int] = {}  # by context; never falls
+        self.id_floor = 0  # ids and versions up to here may have been given out in a history that was lost (rule 51)
         self.deleted_ids: dict[tuple[str, int], str] = {}  # by context and id: the GUID at its first hard delete
         self.stored_bytes = 0  # an estimate of the memory that all this takes
         self._by_id: dict[tuple[str, int], dict[_Place, None]] = {}

@@ -21,6 +21,7 @@ from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
 from ...proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
+from ...proto.offset_gaps import offsets_between
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
@@ -37,6 +38,7 @@ from .classic_lookup import group_of_member, group_to_join, group_with_members
 from .commit_topics import CommitTopics
 from .committed_offsets import OffsetsOfGroup
 from .consumer_lookup import group_for_heartbeat
+from .epoch_floor import EpochFloor
 from .group import Group
 from .group_config import GroupConfig
 from .group_factory import GroupFactory
@@ -115,6 +117,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         self._commit_topics = CommitTopics(clock, lambda: self._image, self._refresh)
         self._ask_broker = ask_broker
         self._expiry_due = asyncio.Event()
+        self._epoch_floor = EpochFloor(lambda: self._image, clock)
+        topics = ImageTopics(self._image, self._epoch_floor.current)
         self._context = GroupContext(
             clock=clock,
             timer=self._timer,
@@ -122,7 +126,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             append_timeout_ms=config.offsets_commit_timeout_ms,
             read_bytes=config.offsets_load_buffer_size,
             config=config,
-            factory=GroupFactory(config, clock, ImageTopics(self._image), is_connected, self.settings),
+            factory=GroupFactory(config, clock, topics, is_connected, self.settings),
             loaders=loaders,
             follow_topics=follow_topics,
             expiry_due=self._expiry_due,
@@ -156,7 +160,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         That includes shards whose log is suspended: it may come back in the same epoch, and nobody would tell the
         groups then.
         """
-        self._context.factory.topics = ImageTopics(new)
+        self._context.factory.topics = ImageTopics(new, self._epoch_floor.current)
         deleted = {topic.name: topic for topic in old.topics.values() if topic.topic_id not in new.topic_names}
         if deleted:
             self._commit_topics.note_deleted(deleted.values(), self.groups())
@@ -392,6 +396,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         for shard in self._active_shards():
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
+
+    def lag(self, partition: TopicPartition, offset: int, end_offset: int) -> int:
+        """Returns how far a committed offset is behind the end of its partition."""
+        return offsets_between(offset, end_offset, self._image.offset_gaps(*partition))
 
     def committed_offsets(self) -> Iterator[tuple[str, OffsetsOfGroup]]:
         """Yields the committed offsets of this broker's groups, including those that have only offsets."""

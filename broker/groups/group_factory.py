@@ -37,7 +37,13 @@ class GroupFactory:
 
     def classic(self, group_id: str) -> ClassicGroup:
         """Returns an empty group. While it has had no members it is a "simple" one, which has only offsets."""
-        return ClassicGroup(group_id, config=self.config, new_member_id=new_member_id, wall_ms=self.clock.wall_ms)
+        return ClassicGroup(
+            group_id,
+            config=self.config,
+            new_member_id=new_member_id,
+            wall_ms=self.clock.wall_ms,
+            epoch_floor=self._epoch_floor,
+        )
 
     def classic_from_record(self, group_id: str, value: bytes) -> ClassicGroup:
         """Returns the classic group that a record describes.
@@ -51,6 +57,7 @@ class GroupFactory:
             new_member_id=new_member_id,
             wall_ms=self.clock.wall_ms,
             now_ms=self.clock.monotonic_ms(),
+            epoch_floor=self._epoch_floor,
         )
 
     def share(
@@ -92,6 +99,9 @@ class GroupFactory:
             is_connected=self._may_be_alive,
             keeps_topology=self.config.is_strict,
         )
+
+    def _epoch_floor(self) -> int:
+        return self.topics.epoch_floor()
 
     def _may_be_alive(self, connection_id: int) -> bool:
         """Returns True if the member with this connection may be alive.

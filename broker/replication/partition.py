@@ -26,6 +26,7 @@ from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
+from ...proto.offset_gaps import Gaps, gaps_of
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
@@ -138,6 +139,12 @@ class Partition:
     def high_watermark(self) -> Offset:
         """The end of the committed records, as far as this replica knows."""
         return self._high_watermark if self.leader is None else self.leader.state.high_watermark
+
+    @property
+    def gaps(self) -> Gaps:
+        """The offsets that restores have left unused."""
+        setting = self.config.klamm_offset_gaps
+        return gaps_of(setting, self.topic_id_partition.partition) if setting else ()
 
     @property
     def start_offset(self) -> Offset:

@@ -12,17 +12,20 @@ from contextlib import aclosing, contextmanager
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from ...cluster.image import MetadataImage
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
-from ...proto.records.batch import batches, filler
+from ...proto.records.batch import batches, filler, gap_batches
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker
-from ...proto.rounds_pb2 import Round, RoundPartition, RoundTail, Tail
+from ...proto.rounds_pb2 import RestorePlan, RoundPartition, RoundTail, Tail
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
 from ..bucket.objects import Block
 from ..bucket.round_objects import decode_tail
 from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ..coordination.batches import decode_batch, encode_batch
+from ..coordination.replay import Replay, TransactionalReplay
+from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..log.partition_log import PartitionLog
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from ..replication.leader_replica import PartitionKey
@@ -30,6 +33,7 @@ from ..transactions.marker_writer import TRANSACTIONS_TOPIC
 from ..transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
 from ..transactions.records import transaction_record
 from ..transactions.replay import TransactionReplay
+from .restored_groups import RestoredGroups
 
 T = TypeVar("T")
 
@@ -88,26 +92,46 @@ class RestoredPartition:
                 log.append_as_follower(memoryview(data)[first:], now_ms=now_ms, gaps=True)
             self.complete_below = end_offset
 
-    def finish(self, leader_epoch: LeaderEpoch, now_ms: int) -> None:
-        """Aborts the open transactions, and fences their producers, in an epoch that no leader has had."""
+    def finish(self, image: MetadataImage, now_ms: int) -> None:
+        """Leaves the gap, aborts the open transactions, and fences the clients of the lost cluster.
+
+        :param image: the metadata of the restored cluster
+        """
+        leader_epoch = LeaderEpoch(image.first_leader_epoch - 1)  # no leader has had it
         end_offset = self.entry.end_offset
         if self.complete_below < end_offset and not self.entry.is_left_out:
             raise self._incomplete()
-        end_offset = max(end_offset, self.entry.consumed_offset)
         for log in self.logs:
-            while (offset := log.log_end_offset) < end_offset:  # these offsets must not be given out again
-                epoch = max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
-                empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), epoch)
+            while (offset := log.log_end_offset) < end_offset:  # compaction has removed the last records
+                empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), self._last_epoch(log))
                 log.append_as_follower(empty, now_ms=now_ms, gaps=True)
             log.advance_log_start_to(self.start_offset)
+            if image.topic_config(log.topic_partition.topic).klamm_copy_of:
+                continue  # its next offsets, and the ends of its transactions, come from its source
             producer_ids = [ProducerId(producer_id) for producer_id in log.producer_states]
             writing = [producer_id for producer_id in producer_ids if log.open_transaction(producer_id) is not None]
+            self._leave_gap(log, image, len(writing), now_ms)
             for producer_id in writing:
                 marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
                 log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
             self.aborted_count = len(writing)
             if log.topic_partition.topic == TRANSACTIONS_TOPIC:
                 _fence_producers(log, leader_epoch, now_ms)
+            elif log.topic_partition.topic == OFFSETS_TOPIC:
+                _restore_groups(log, image, leader_epoch, now_ms)
+
+    def _leave_gap(self, log: PartitionLog, image: MetadataImage, marker_count: int, now_ms: int) -> None:
+        """Takes the log to the end of its gap, apart from the last offsets, which are for the abort markers.
+
+        The gap belongs to the old epoch, so that a consumer in it reads on, and sees no truncation (KIP-320).
+        """
+        gaps = image.offset_gaps(*log.topic_partition)
+        if gaps and (gap_end := gaps[-1].stop - marker_count) > log.log_end_offset:
+            empty = gap_batches(log.log_end_offset, gap_end, self._last_epoch(log))
+            log.append_as_follower(empty, now_ms=now_ms, gaps=True)
+
+    def _last_epoch(self, log: PartitionLog) -> int:
+        return max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
 
     @contextmanager
     def named_in_errors(self) -> Iterator[None]:
@@ -121,13 +145,14 @@ class RestoredPartition:
 
 
 async def write_logs(
-    store: Store, state: Round, partitions: Mapping[PartitionKey, RestoredPartition], leader_epoch: LeaderEpoch
+    store: Store, plan: RestorePlan, partitions: Mapping[PartitionKey, RestoredPartition], image: MetadataImage
 ) -> None:
-    """Writes the records of a round into the restored logs.
+    """Writes the records of a round into the logs of the restored cluster, whose metadata are `image`.
 
     :raises UnreadableObjectError: the round is not complete.
     :raises KafkaError: the bucket or a disk has failed.
     """
+    state = plan.round
 
     async def begin(partition: RestoredPartition) -> list[tuple[RestoredPartition, Block]]:
         with partition.named_in_errors():
@@ -159,7 +184,7 @@ async def write_logs(
                     wanted.append(piece.base_offset, piece.end_offset, piece.records, state.time_ms)
 
     for partition in partitions.values():
-        partition.finish(leader_epoch, state.time_ms)
+        partition.finish(image, plan.restored_ms)
 
 
 async def _in_order(calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> AsyncGenerator[T, None]:
@@ -181,16 +206,23 @@ def _fence_producers(log: PartitionLog, leader_epoch: LeaderEpoch, now_ms: int) 
 
     A coordinator must not repeat the markers of a decided transaction: they could commit a part of the next one.
     """
-    replay = _replay_transactions(log)
+    replay = TransactionReplay(str(log.topic_partition))
+    _replay(log, replay)
     for transactional_id, old in replay.found.items():
         new = TransactionMetadata(old.current.producer_id, _FENCING_EPOCH, old.timeout_ms, updated_ms=now_ms)
         fenced = bytearray(encode_batch([transaction_record(transactional_id, new)], now_ms))
         log.append_as_leader(fenced, leader_epoch=leader_epoch, now_ms=now_ms)
 
 
-def _replay_transactions(log: PartitionLog) -> TransactionReplay:
-    """Reads a partition of __transaction_state to its end."""
-    replay = TransactionReplay(str(log.topic_partition))
+def _restore_groups(log: PartitionLog, image: MetadataImage, leader_epoch: LeaderEpoch, now_ms: int) -> None:
+    groups = RestoredGroups()
+    _replay(log, groups)
+    for record in groups.changes(image, now_ms):
+        log.append_as_leader(bytearray(encode_batch([record], now_ms)), leader_epoch=leader_epoch, now_ms=now_ms)
+
+
+def _replay(log: PartitionLog, replay: Replay) -> None:
+    """Reads a coordinator's partition to its end."""
     offset = log.log_start_offset
     while data := log.read(offset, max_bytes=1 << 20, end_offset=log.log_end_offset):
         for position, header in batches(data):
@@ -200,7 +232,8 @@ def _replay_transactions(log: PartitionLog) -> TransactionReplay:
                     if isinstance(records, list):
                         for record in records:
                             replay.replay(record)
+                    elif isinstance(replay, TransactionalReplay):
+                        replay.end_transaction(records)
             offset = Offset(header.next_offset)
     for _ in replay.finish():
         pass  # a restore needs no pauses between the steps
-    return replay

@@ -24,6 +24,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import ErrorCode, TopicAuthorizationFailedError
 from ...proto.identifiers import NONE_ID, TopicPartition
+from ...proto.offset_gaps import gaps_of
 from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, BucketInfo, PartitionInfo, TopicInfo
 
 
@@ -177,7 +178,7 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
     same = known is not None and known.info.topic_id == topic_id
     partitions = []
     for partition in sorted(description.partitions, key=lambda entry: entry.partition):
-        info = partition_info(name, partition)
+        info = partition_info(name, partition, description.offset_gaps)
         if same and known is not None and partition.partition < len(known.info.partitions):
             before = known.info.partitions[partition.partition]
             if before.leader_epoch > info.leader_epoch:
@@ -189,7 +190,7 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
     return _Topic(topic, leaders, end_offset, serialized)
 
 
-def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo:
+def partition_info(topic: str, partition: PartitionDescription, offset_gaps: str = "") -> PartitionInfo:
     """Converts the description of a partition to the public type."""
     return PartitionInfo(
         topic=topic,
@@ -204,6 +205,7 @@ def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo
         removing_replicas=tuple(partition.removing_replicas),
         eligible_leader_replicas=tuple(partition.eligible_leader_replicas),
         unclean_leader_epoch=partition.unclean_leader_epoch,
+        gaps=gaps_of(offset_gaps, partition.partition),
     )
 
 

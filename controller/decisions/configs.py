@@ -14,7 +14,13 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.features import COPIED_AUTHORS_VERSION, METADATA_VERSION, QUEUE_TOPICS_VERSION, TOPIC_IDS_VERSION
+from ...cluster.features import (
+    COPIED_AUTHORS_VERSION,
+    METADATA_VERSION,
+    OFFSET_GAPS_VERSION,
+    QUEUE_TOPICS_VERSION,
+    TOPIC_IDS_VERSION,
+)
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
     GROUP_CONFIG_KEYS,
@@ -52,6 +58,7 @@ from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
+from ...proto.offset_gaps import OFFSET_GAPS
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .remote_logs import untiered_records
@@ -124,6 +131,8 @@ class KeyCheck:
         self._group_keys = dict(GROUP_CONFIG_KEYS)
         if metadata_version < QUEUE_TOPICS_VERSION:
             del self._group_keys[QUEUE_TOPICS]
+        if metadata_version < OFFSET_GAPS_VERSION:
+            del self._topic_keys[OFFSET_GAPS]
         self._topic_keys = dict(TOPIC_CONFIG_KEYS)
         if metadata_version < TOPIC_IDS_VERSION:
             del self._topic_keys[TOPIC_IDS]

@@ -6,31 +6,44 @@ metadata and a log of each replica in their folders.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from uuid import NAMESPACE_OID, UUID, uuid5
 
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
-from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_FILE
+from ...cluster.records import (
+    CLUSTER_RESOURCE_NAME,
+    CONFIG_RESOURCE_BROKER,
+    CONFIG_RESOURCE_FILE,
+    CONFIG_RESOURCE_TOPIC,
+    config_record,
+)
 from ...cluster.security.scram_credential import ScramCredential
-from ...proto.identifiers import BrokerEpoch, BrokerId, ProducerId
-from ...proto.metadata_pb2 import MetadataPosition
+from ...cluster.topic_names import is_internal_topic
+from ...proto.copies import COPY_OF
+from ...proto.delays import BINDING
+from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, ProducerId
+from ...proto.metadata_pb2 import MetadataPosition, MetadataRecord
+from ...proto.offset_gaps import OFFSET_GAPS, id_floor_at, offset_after_gap, with_gap
 from ...proto.recovery_pb2 import BrokerSurvey, Survey
+from ...proto.rounds_pb2 import RestorePlan
 from ..decisions.placement import ReplicaPlacer
 from .plan import OFFSET_MARGIN, RecoveryPlan, plan_recovery
 
 
 def plan_restore(
     old: MetadataImage,
-    cluster_id: str,
-    racks: Mapping[int, str],
+    plan: RestorePlan,
     users: Sequence[ScramCredential] = (),
     secret: bytes = b"",
 ) -> RecoveryPlan:
     """Plans the metadata of a restored cluster.
 
-    `racks` has every new broker. For `users` and `secret`, see `plan_recovery`.
+    `old` has the metadata of the plan's round. For `users` and `secret`, see `plan_recovery`.
     """
+    cluster_id = plan.cluster_id
+    racks = plan.racks
+    old = old.replay(list(_gap_records(old, plan)), old.end_offset)
     brokers = {
         BrokerId(broker_id): BrokerRegistration(
             BrokerId(broker_id), b"", BrokerEpoch(0), {}, racks[broker_id], False, False, b""
@@ -45,6 +58,8 @@ def plan_restore(
         secret=b"",  # every machine must plan the same, so the first active controller draws the new one
         # The same round may be restored twice, and the first copy's producers may reach the second.
         next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
+        # Clients ignore a leader whose epoch is lower than one that they have seen in that first copy.
+        first_leader_epoch=LeaderEpoch(max(old.first_leader_epoch, id_floor_at(plan.restored_ms))),
         topics={name: _placed(topic, placer, racks) for name, topic in old.topics.items()},
         # The settings of single brokers, such as the paths of their certificates, were meant for other machines.
         configs={
@@ -84,6 +99,24 @@ def plan_restore(
 def log_dir_id(cluster_id: str, broker_id: int, index: int = 0) -> UUID:
     """Returns the id of one of a restored broker's log directories. The controllers know that of the first."""
     return uuid5(NAMESPACE_OID, f"{cluster_id}/{broker_id}/{index}")
+
+
+def _gap_records(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataRecord]:
+    """Yields the settings that give topics their gaps (rule 51).
+
+    No client keeps offsets of internal topics, inboxes or ladders. A copy gets its lost records again from its source.
+    """
+    ends = {(entry.topic_id, entry.partition): entry.end_offset for entry in plan.round.partitions}
+    for name, topic in sorted(old.topics.items()):
+        settings = old.topic_overrides(name)
+        if is_internal_topic(name) or settings.get(BINDING) or settings.get(COPY_OF):
+            continue
+        starts = []
+        for partition in topic.partitions:
+            objects_end = old.remote_log(partition.topic_id_partition).end_offset
+            starts.append(max(ends.get((topic.topic_id.bytes, partition.partition), 0), objects_end))
+        gaps = with_gap(settings.get(OFFSET_GAPS, ""), starts, offset_after_gap(max(starts), plan.restored_ms))
+        yield config_record(CONFIG_RESOURCE_TOPIC, name, OFFSET_GAPS, gaps)
 
 
 def _placed(topic: TopicImage, placer: ReplicaPlacer, racks: Mapping[int, str]) -> TopicImage:

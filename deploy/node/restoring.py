@@ -62,7 +62,7 @@ from ...controller.recovery.folders import survey_controller, write_recovered
 from ...controller.recovery.plan import RecoveryError, RecoveryPlan
 from ...controller.recovery.restore_plan import log_dir_id, plan_restore
 from ...proto.errors import KafkaStorageError
-from ...proto.identifiers import LeaderEpoch, TopicId
+from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import RestorePlan, Round
 from .survey import controller_folder
 
@@ -121,6 +121,7 @@ class Machine:
                     remove_secret(record)
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
                 plan.newest_number = names[-1].number
+                plan.restored_ms = SystemClock().wall_ms()
                 self._adjust(plan.round, left_out)
                 return await self._carry_out(plan, is_first=True)
             except UnreadableObjectError as error:
@@ -176,13 +177,13 @@ class Machine:
         old = image_of(plan.round)
         self.check_metadata(old)
         secret = secrets.token_bytes(SECRET_BYTES)
-        recovery = plan_restore(old, plan.cluster_id, plan.racks, self.users, secret)
+        recovery = plan_restore(old, plan, self.users, secret)
         async with AsyncExitStack() as stack:
             disks: dict[int, LogDirs] = {}
             for config, files in self.brokers:
                 disks[config.node_id] = self._open(config, files, plan.cluster_id)
                 stack.push_async_callback(disks[config.node_id].shutdown, clean=False)
-            aborted_count = await self._write_logs(plan.round, old, recovery.state.image, disks)
+            aborted_count = await self._write_logs(plan, old, recovery.state.image, disks)
             stack.pop_all()
             if not all([await log_dirs.shutdown() for log_dirs in disks.values()]):
                 raise KafkaStorageError("the logs could not be written to the disk; is it full?")
@@ -220,11 +221,11 @@ class Machine:
         return log_dirs
 
     async def _write_logs(
-        self, state: Round, old: MetadataImage, new: MetadataImage, disks: Mapping[int, LogDirs]
+        self, plan: RestorePlan, old: MetadataImage, new: MetadataImage, disks: Mapping[int, LogDirs]
     ) -> int:
         partitions = {}
         defaults = {config.node_id: config.topic_defaults for config, _ in self.brokers}
-        for entry in state.partitions:
+        for entry in plan.round.partitions:
             topic = new.topics[new.topic_names[TopicId(bytes=entry.topic_id)]]
             partition = topic.partitions[entry.partition]
             logs = []
@@ -235,7 +236,7 @@ class Machine:
                 record = old.remote_log(partition.topic_id_partition)
                 partitions[entry.topic_id, entry.partition] = RestoredPartition(entry, record, logs)
         if partitions:
-            await write_logs(self.store, state, partitions, LeaderEpoch(new.first_leader_epoch - 1))
+            await write_logs(self.store, plan, partitions, new)
         for manager in (manager for log_dirs in disks.values() for manager in log_dirs.managers):
             manager.logs.noted_high_watermarks.update(
                 {log.topic_partition: log.log_end_offset for log in manager.logs.values()}

@@ -32,6 +32,10 @@ class FakeTopics:
     counts: Mapping[str, int]
     version: int = 1
     generation: str = ""  # a new value means that the topics were deleted and created again
+    floor: int = 0
+
+    def epoch_floor(self) -> int:
+        return self.floor
 
     def names(self) -> Iterable[str]:
         return self.counts

@@ -64,8 +64,9 @@ def test_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -
             with pytest.raises(ProducerFencedError):
                 producer.commit_transaction()
         _write(servers, b"new")
-        assert _values(servers, 2) == [(0, b"committed"), (4, b"new")]
         with Admin(bootstrap_servers=servers) as admin:
+            (gap,) = admin.describe_topics(["orders"])[0].partitions[0].gaps
+            assert _values(servers, 2) == [(0, b"committed"), (gap.stop, b"new")]
             assert admin.list_consumer_group_offsets("billing")[ORDERS].offset == 1
 
 

@@ -63,7 +63,7 @@ class ClassicGroup:
     """A group whose leader assigns the partitions. Implements `ClassicProtocolGroup`.
 
     `wall_ms` is read only for timestamps in records (rule 28). `new_member_id` makes a unique id that begins with the
-    name that it is given.
+    name that it is given. Each new generation is above what `epoch_floor` returns.
     """
 
     def __init__(
@@ -73,8 +73,9 @@ class ClassicGroup:
         config: GroupConfig,
         new_member_id: Callable[[str], str],
         wall_ms: Callable[[], int],
+        epoch_floor: Callable[[], int] = lambda: 0,
     ) -> None:
-        self._rebalance = Rebalance(group_id, config, wall_ms)
+        self._rebalance = Rebalance(group_id, config, wall_ms, epoch_floor)
         self._new_member_id = new_member_id
         self._subscribed: tuple[int, frozenset[str] | None] = (NO_GENERATION, None)  # of this generation
 
@@ -88,12 +89,13 @@ class ClassicGroup:
         new_member_id: Callable[[str], str],
         wall_ms: Callable[[], int],
         now_ms: int,
+        epoch_floor: Callable[[], int] = lambda: 0,
     ) -> ClassicGroup:
         """Returns the group as a GroupMetadata record describes it. The session of each member begins now.
 
         :raises WireError: the value is not that of such a record.
         """
-        group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
+        group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms, epoch_floor=epoch_floor)
         rebalance = group._rebalance
         metadata = parse_group_metadata(value)
         rebalance.generation_id = metadata.generation

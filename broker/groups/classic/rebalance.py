@@ -56,10 +56,13 @@ PENDING_GRACE_MS: Final = 500
 class Rebalance:
     """The state of one classic group and its transitions. The effects are collected in `sessions`."""
 
-    def __init__(self, group_id: str, config: GroupConfig, wall_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, group_id: str, config: GroupConfig, wall_ms: Callable[[], int], epoch_floor: Callable[[], int]
+    ) -> None:
         self.group_id = group_id
         self.config = config
         self.wall_ms = wall_ms
+        self._epoch_floor = epoch_floor
         self.sessions = Sessions(config.max_size)
         self.members = self.sessions.members
         self.state = GroupState.EMPTY
@@ -184,7 +187,7 @@ class Rebalance:
             logger.warning("group_rebalance_postponed group=%s members=%d", self.group_id, len(self.members))
             self._set_join_deadline(now_ms + max(self.members.rebalance_timeout_ms, _POSTPONED_MS_MIN))
             return
-        self.generation_id += 1
+        self.generation_id = max(self.generation_id, self._epoch_floor()) + 1
         if len(self.members):
             self._begin_generation(now_ms)
         else:

@@ -166,7 +166,7 @@ class GroupChange:
 
     def bump(self) -> None:
         self._must_bump = False
-        self.group_epoch += 1
+        self.group_epoch = max(self.group_epoch, self._topics_view.epoch_floor()) + 1
         self._add(ConsumerGroupMetadataKey(self.group_id), ConsumerGroupMetadataValue(self.group_epoch))
         if not self.members:  # no heartbeat will come that makes a new target (KAFKA-20442)
             self._advance_assignment_epoch()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -26,6 +26,9 @@ class TopicsView(Protocol):
     def version(self) -> int:
         """The metadata offset."""
 
+    def epoch_floor(self) -> int:
+        """Returns the number that a new epoch must exceed, because topics were restored (`epoch_floor.py`)."""
+
     def names(self) -> Iterable[str]: ...
 
     def topic(self, name: str) -> TopicMetadata | None: ...
@@ -38,12 +41,16 @@ class TopicsView(Protocol):
 class ImageTopics:
     """The `TopicsView` of a metadata image."""
 
-    def __init__(self, image: MetadataImage) -> None:
+    def __init__(self, image: MetadataImage, epoch_floor: Callable[[], int] = lambda: 0) -> None:
         self._image = image
+        self._epoch_floor = epoch_floor
 
     @property
     def version(self) -> int:
         return self._image.end_offset
+
+    def epoch_floor(self) -> int:
+        return self._epoch_floor()
 
     def names(self) -> Iterable[str]:
         return self._image.topics

@@ -111,7 +111,7 @@ class ShareGroup:
 
     def create(self, now_ms: int) -> Effects:
         """Writes the record of a group that has none, so that it lasts even without members and partitions."""
-        records = [] if self._state.epoch else [self._state.next_epoch()]
+        records = [] if self._state.epoch else [self._state.epoch_record(self._next_epoch())]
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if records else []
 
     # --- heartbeats ---
@@ -183,14 +183,17 @@ class ShareGroup:
             )
         epoch = state.epoch
         if known is None or resubscribes or target not in (None, self._target):
-            epoch += 1
-            records.append(state.next_epoch())
+            epoch = self._next_epoch()
+            records.append(state.epoch_record(epoch))
         assignment = state.assignment_of(member_id)
         if assignment.member_epoch != epoch:
             previous_epoch = assignment.member_epoch if request.member_epoch == JOIN_EPOCH else request.member_epoch
             assignment = Assignment(epoch, previous_epoch, (target or self._target).get(member_id, {}))
             records.append(ShareRecord(ASSIGNMENT, self.group_id, member_id, assignment))
         return _Change(records, now_ms, target), assignment
+
+    def _next_epoch(self) -> int:
+        return max(self._state.epoch, self._topics.epoch_floor()) + 1
 
     def _may_assign(self, now_ms: int) -> bool:
         """Returns False within share.assignment.interval.ms of the last assignment (KIP-1263)."""
@@ -214,7 +217,7 @@ class ShareGroup:
     def _remove(self, member_ids: Collection[str], now_ms: int) -> Effects:
         """Removes members. The next heartbeat reassigns their partitions."""
         self._aliases.keep_only(self._state.subscriptions)
-        records = [*self._state.removal(member_ids), self._state.next_epoch()]
+        records = [*self._state.removal(member_ids), self._state.epoch_record(self._next_epoch())]
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if member_ids else []
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:

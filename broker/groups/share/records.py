@@ -86,8 +86,8 @@ class ShareGroupState:
             for kind in (ASSIGNMENT, MEMBER)
         ]
 
-    def next_epoch(self) -> ShareRecord:
-        return ShareRecord(GROUP, self.group_id, "", self.epoch + 1)
+    def epoch_record(self, epoch: int) -> ShareRecord:
+        return ShareRecord(GROUP, self.group_id, "", epoch)
 
 
 def encoded(record: ShareRecord) -> StateRecord:

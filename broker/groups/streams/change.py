@@ -29,7 +29,8 @@ logger = logging.getLogger(__name__)
 class GroupChange:
     """The records so far, and the `state` of the group after them."""
 
-    def __init__(self, state: StreamsGroupState) -> None:
+    def __init__(self, state: StreamsGroupState, epoch_floor: int) -> None:
+        self._epoch_floor = epoch_floor
         self.state = state  # copied before it is changed
         self.records: list[StreamsRecord] = []
         self._must_bump = False
@@ -115,7 +116,10 @@ class GroupChange:
 
     def bump(self) -> None:
         """Gives the group a new epoch."""
-        self._add(RecordType.GROUP, None, self.state.metadata._replace(epoch=self.state.metadata.epoch + 1))
+        self._add(RecordType.GROUP, None, self.state.metadata._replace(epoch=self._next_epoch()))
+
+    def _next_epoch(self) -> int:
+        return max(self.state.metadata.epoch, self._epoch_floor) + 1
 
     def follow(self, layout: Layout, settings: GroupSettings) -> None:
         """Gives the group a new epoch if anything has changed that its assignment depends on."""
@@ -131,8 +135,8 @@ class GroupChange:
         self._has_other_tasks = self._has_other_tasks or metadata.topics_hash != before.topics_hash
         if self._must_bump or metadata != before:
             self._must_bump = False
-            self._add(RecordType.GROUP, None, metadata._replace(epoch=before.epoch + 1))
-            logger.info("group_epoch_bumped group=%s epoch=%d", self.state.group_id, before.epoch + 1)
+            self._add(RecordType.GROUP, None, metadata._replace(epoch=self._next_epoch()))
+            logger.info("group_epoch_bumped group=%s epoch=%d", self.state.group_id, self.state.metadata.epoch)
 
     # --- 2. target ---
 

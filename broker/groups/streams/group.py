@@ -179,7 +179,7 @@ class StreamsGroup:
         return self._decide(waited.request, ticket, now_ms, (), waited.asked_ms)
 
     def _fence(self, member_ids: Collection[str], now_ms: int) -> Effects:
-        change = GroupChange(self._state)
+        change = GroupChange(self._state, self._topics.epoch_floor())
         change.fence(member_ids)
         return self._write(change, now_ms)
 
@@ -226,7 +226,7 @@ class StreamsGroup:
         if holder_id is not None and now_ms < dead_from_ms:
             self._succession.wait(ticket, Successor(request, asked_ms, dead_from_ms))
             return []
-        change = GroupChange(self._state)
+        change = GroupChange(self._state, self._topics.epoch_floor())
         member_id = request.member_id
         refusal = admit(change, request, self._max_size, holder_id, self._keeps_topology)
         if refusal is not None:
@@ -285,7 +285,7 @@ class StreamsGroup:
         self._heartbeats.must_revoke_all = {
             member_id for member_id, held in self._state.assignments.items() if held.active
         }
-        change = GroupChange(self._state)
+        change = GroupChange(self._state, self._topics.epoch_floor())
         change.bump()
         return self._write(change, now_ms)
 

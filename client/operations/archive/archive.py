@@ -19,7 +19,7 @@ from ....proto.access_control import AccessControlEntry, Operation, PatternType,
 from ....proto.errors import KafkaConfigurationError, KafkaError
 from ....proto.identifiers import NONE_ID
 from ....proto.operating_system import lock_file
-from ....proto.records.batch import HEADER_SIZE, check_batch, parse_header, set_offset_and_epoch
+from ....proto.records.batch import HEADER_SIZE, OFFSET_DELTA_MAX, check_batch, parse_header, set_offset_and_epoch
 from ....proto.records.codec import (
     DecodedRecord,
     build_batch,
@@ -457,6 +457,8 @@ class ArchivedPartition:
                 file.write(data)
 
     def _append(self, record: ConsumerRecord) -> bool:
+        if record.offset - self._base_offset > OFFSET_DELTA_MAX:
+            return False
         added = self._builder.append(
             record.offset - self._base_offset, record.timestamp, record.key, record.value, record.headers
         )

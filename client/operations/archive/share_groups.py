@@ -46,7 +46,7 @@ def snapshot_of(row: ShareRow) -> ShareSnapshot:
 
 
 def cut_off(snapshot: ShareSnapshot, end_offset: int) -> ShareSnapshot:
-    """Forgets the jobs from this offset on: the backup lacks them, and new jobs will get their offsets. Pure."""
+    """Forgets the jobs from this offset on, which the backup lacks. Pure."""
     ranges = (span._replace(last_offset=min(span.last_offset, end_offset - 1)) for span in snapshot.ranges)
     kept = tuple(span for span in ranges if span.first_offset < end_offset)
     return ShareSnapshot(min(snapshot.start_offset, end_offset), kept)

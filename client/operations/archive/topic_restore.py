@@ -13,13 +13,16 @@ from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError, PolicyViolationError
 from ....proto.identifiers import TopicId, TopicPartition
-from ....proto.records.batch import filler, set_offset_and_epoch
+from ....proto.offset_gaps import OFFSET_GAPS, offset_before, offsets_between
+from ....proto.records.batch import OFFSET_DELTA_MAX, filler, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
 from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
 from ...async_consumer import AsyncConsumer
 from ...producer import AsyncProducer
 from ...structs import EARLIEST, LATEST, SCHEMAS_TOPIC, ConfigResource, NewTopic, TopicInfo
+from ..offset_gaps import leave_gap
+from ..partitions import GapsByPartition, name_of
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic
 from .backup import Copied, read_range
 from .comparison import content_of
@@ -42,6 +45,7 @@ class TopicRestore:
         self._has_schemas = is_schema_log(archive, topic)
         self._must_be_empty = False
         self.logs: Final = {name: archive.offsets(topic, name.partition) for name in self._files}
+        self.gaps: GapsByPartition = {}  # those that a restore has left after these logs
         self.damage: Final = archive.damage(topic)
         # The name stays when the backup grows. It changes after a repair, because skipped records cannot be added.
         self._source = f"{RESTORE_PREFIX}{topic.folder}/{zlib.crc32(repr(self.damage).encode(), topic.stamp):08x}"
@@ -57,14 +61,20 @@ class TopicRestore:
         if len(there.partitions) != len(self.logs):
             raise self._refusal(f"with {len(there.partitions)} partitions, but the backup has {len(self.logs)}")
         ends = await self._offsets(LATEST)
-        is_longer = any(ends[partition] > log.stop for partition, log in self.logs.items())
+        gaps = {name_of(partition): partition.gaps for partition in there.partitions}
+        self.gaps = gaps
+        is_longer = any(offsets_between(log.stop, ends[name], gaps[name]) for name, log in self.logs.items())
+        # A restore of an older backup has left its gap where this one has records.
+        is_cut_off = any(gap.start < log.stop < gap.stop for name, log in self.logs.items() for gap in gaps[name])
         if source := (await read_topic_settings(self._admin, there.name)).get(COPY_OF):
-            if source != self._source or is_longer or await self._count_common(there, consumer, ends) is None:
+            is_other = source != self._source or is_longer or is_cut_off
+            if is_other or await self._count_common(there, consumer, ends) is None:
                 raise self._refusal(f"as a copy of something else ({source})")
             return True
         if not any(ends.values()):
             self._must_be_empty = True
-            return any(log.stop for log in self.logs.values())
+            is_replaced = str(there.topic_id) != self._topic.topic_id  # then it needs a gap, even without records
+            return is_replaced or any(log.stop for log in self.logs.values())
         if self._has_schemas:  # the registry may have gone on since, and compaction may have left little to compare
             common = await self._count_common(there, consumer, ends)
             if common is None or not (common or str(there.topic_id) == self._topic.topic_id):
@@ -77,7 +87,7 @@ class TopicRestore:
             return False  # the backup has no schemas, so those of the cluster are no conflict
         elif is_longer or await self._count_common(there, consumer, ends) is None:
             raise self._refusal("and has other records")
-        if any(ends[partition] < log.stop for partition, log in self.logs.items()):
+        if is_cut_off or any(ends[partition] < log.stop for partition, log in self.logs.items()):
             raise self._refusal("and lacks the newest records of the backup, which cannot be added at their offsets")
         return False
 
@@ -100,11 +110,14 @@ class TopicRestore:
             if is_new or self._must_be_empty:  # nothing was restored, so producers must not stay locked out
                 await self._alter({COPY_OF: None})
             raise
+        if any(partition.gaps for partition in there.partitions):  # an interrupted restore may have added one
+            settings = {key: value for key, value in settings.items() if key != OFFSET_GAPS}
         if not is_new:  # its own retention might be shorter
             await self._alter(dict.fromkeys(LIFETIME_SETTINGS) | settings)
         limits = await read_topic_settings(self._admin, name)
         batch_bytes = min(_BATCH_BYTES, int(limits["max.message.bytes"]), int(limits["segment.bytes"]))
         counts = [await self._fill(partition, there.topic_id, batch_bytes) for partition in self.logs]
+        self.gaps = await leave_gap(self._admin, there)
         await self._alter({COPY_OF: None})
         return sum(counts)
 
@@ -162,7 +175,7 @@ class TopicRestore:
         left_out = Copied()
         for name, files in self._files.items():
             end = min(ends[name], self.logs[name].stop)
-            begin = 0 if self._has_schemas else max(0, end - _COMPARED_OFFSETS)
+            begin = 0 if self._has_schemas else max(0, offset_before(end, _COMPARED_OFFSETS, self.gaps[name]))
             lost = [range(d.first_offset, d.end_offset or end) for d in self.damage if d.partition == name.partition]
             saved = files.records(since=begin)
             begins = {name: begin} if end else {}
@@ -201,7 +214,9 @@ def _batches_of(records: list[DecodedRecord], size_bytes_max: int, codec: int) -
     while left:
         builder = new_builder(size_bytes_max)
         base = left[-1].offset
-        while left and builder.append((r := left[-1]).offset - base, r.timestamp, r.key, r.value, r.headers):
+        while left and (record := left[-1]).offset - base <= OFFSET_DELTA_MAX:
+            if not builder.append(record.offset - base, record.timestamp, record.key, record.value, record.headers):
+                break
             left.pop()
         batch = build_batch(builder, codec)
         set_offset_and_epoch(batch, base, 0)

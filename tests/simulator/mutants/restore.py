@@ -9,6 +9,7 @@ from klamm.broker.tiering.cuts import Cuts
 from klamm.broker.tiering.restored_logs import RestoredPartition
 from klamm.broker.tiering.sweep import Sweeper
 from klamm.broker.transactions.commit_hold import CommitHold
+from klamm.controller.recovery import restore_plan
 from klamm.deploy.node.restoring import Machine
 from simulator.mutants.mutant import Change, Mutant, rewrite
 
@@ -20,7 +21,7 @@ _ALL_AT_ONCE: Final = rewrite(Cuts, "_take_step", (" if partition.topic == OFFSE
 _LATE_OFFSETS: Final = "partition.high_watermark if partition.topic == OFFSETS_TOPIC else cut.ends[key]"
 
 
-def _mutant(name: str, does: str, breaks: str, *changes: Change, rule: str = "B14") -> Mutant:
+def _mutant(name: str, does: str, breaks: str, *changes: Change, rule: int | str = "B14") -> Mutant:
     return Mutant(name, does, breaks, (rule,), changes, world="restore")
 
 
@@ -73,6 +74,20 @@ MUTANTS: Final = (
         "A restore leaves the transactional ids as the round has them.",
         "An old producer commits the rest of a transaction whose beginning was aborted.",
         rewrite(restored_logs, "_fence_producers", ("in replay.found.items()", "in ()")),
+    ),
+    _mutant(
+        "restore_leaves_no_gap",
+        "A restored log goes on where the round ends.",
+        "A consumer that has read the lost records skips the new ones that get their offsets.",
+        rewrite(RestoredPartition, "_leave_gap", ("if gaps and", "if False and")),
+        rule=51,
+    ),
+    _mutant(
+        "gap_has_a_fixed_length",
+        "The end of a gap does not depend on the time of the restore.",
+        "A second restore of the same round hands out the offsets of the first.",
+        rewrite(restore_plan, "_gap_records", ("plan.restored_ms", "0")),
+        rule=51,
     ),
     _mutant(
         "sweep_goes_by_the_newest_round",

@@ -21,6 +21,7 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restoring import Machine
 from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import Offset, TopicId, TopicPartition
+from klamm.proto.offset_gaps import Gaps
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import read_marker
@@ -47,18 +48,21 @@ class State:
 
     records: defaultdict[TopicPartition, dict[int, Record]] = field(default_factory=lambda: defaultdict(dict))
     ends: dict[TopicPartition, int] = field(default_factory=dict)
+    gaps: dict[TopicPartition, Gaps] = field(default_factory=dict)
     held_since_ms: dict[TopicPartition, int] = field(default_factory=dict)
 
     def values(self, partition: TopicPartition) -> list[bytes]:
         return [value or b"" for _, value in self.records[partition].values()]
 
-    def committed_offsets(self) -> dict[bytes, int]:
-        """By group. Each commits for `PLAIN` alone."""
+    def committed_offsets(self, *, as_in_round: bool = False) -> dict[bytes, int]:
+        """By group. Each commits for `PLAIN` alone. `as_in_round`: before the restore has moved them past the gap."""
         offsets = {}
         for name in [each for each in self.records if each.topic == "__consumer_offsets"]:
             for key, value in self.records[name].values():
                 if key and value and key[:2] in (b"\0\0", b"\0\1"):
-                    offsets[key[4 : 4 + key[3]]] = struct.unpack_from(">q", value, 2)[0]
+                    (offset,) = struct.unpack_from(">q", value, 2)
+                    if not as_in_round or offset != self.gaps[PLAIN][-1].stop:
+                        offsets[key[4 : 4 + key[3]]] = offset
         return offsets
 
 
@@ -120,6 +124,7 @@ class RestoreOracle:
         for key, log in manager.logs.items():
             state.records[log.topic_partition] = await _committed(log, bucket, image.remote_log(key))
             state.ends[log.topic_partition] = log.log_end_offset
+            state.gaps[log.topic_partition] = image.offset_gaps(*log.topic_partition)
         await manager.shutdown(clean=False)
         return state
 
@@ -132,7 +137,7 @@ class RestoreOracle:
             found = state.records[partition].get(offset, (None, value))[1]
             require(found == value, f"offset {offset} of {partition} has {found!r}, and not {value!r}")
         found_in = [sorted(each for each in state.values(partition) if b"-" in each) for partition in WRITTEN]
-        committed, offsets = set(found_in[0]), state.committed_offsets()
+        committed, offsets = set(found_in[0]), state.committed_offsets(as_in_round=True)
         torn = {each for one in found_in for each in one if any(other.count(each) != 1 for other in found_in)}
         require(not torn, f"the transactions {sorted(torn)} are torn")
         require(not committed & self.aborted, f"the aborted transactions {committed & self.aborted} are visible")
@@ -156,6 +161,16 @@ class RestoreOracle:
         taken_ms = state.held_since_ms.get(TopicPartition("jobs", 0), name.time_ms)
         lost = [each for each, ms in self.delayed_ms.items() if ms < taken_ms and each not in delayed]
         require(not lost, f"the delayed records {lost} are lost")
+        self.check_gaps(state, name)
+
+    def check_gaps(self, state: State, name: RoundName) -> None:
+        """No offset that any cluster has acknowledged is free, and no group is left just before a gap (rule 51)."""
+        for partition, offset in self.placed:
+            if offset >= state.ends[partition]:
+                raise Breach(51, f"a restore of {name.key} would hand out offset {offset} of {partition} again")
+        for group, offset in state.committed_offsets().items():
+            if offset in state.gaps[PLAIN][-1]:
+                raise Breach(51, f"after a restore of {name.key}, {group!r} shows a lag although it had caught up")
 
 
 async def _committed(log: PartitionLog, bucket: SimulatedBucket, record: RemoteLogRecord) -> dict[int, Record]:

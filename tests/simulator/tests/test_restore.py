@@ -28,6 +28,7 @@ from klamm.client.operations.archive.settings import read_group_settings
 from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TAKES_DEAD_LETTERS, TOPICS, author_keys
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
+from klamm.proto.offset_gaps import offsets_between
 from klamm.proto.records.batch import COMPRESSION_NAMES, batches
 from simulator.lone_client import simulate_client
 
@@ -52,7 +53,7 @@ class Operator:
                 await asyncio.sleep(1)  # for the marker, in simulated time
 
     async def log(self) -> tuple[int, int, list[tuple[Any, ...]]]:
-        """The start, the end and the committed records."""
+        """The start, the end without the gaps of restores, and the committed records."""
         async with AsyncConsumer(**self.settings, isolation_level="read_committed") as consumer:
             start, end = await consumer.beginning_offsets([ORDERS]), await consumer.end_offsets([ORDERS])
             consumer.assign([ORDERS])
@@ -60,7 +61,9 @@ class Operator:
             found = []
             while await consumer.position(ORDERS) < end[ORDERS]:
                 found += (await consumer.poll(100)).get(ORDERS, [])
-        return start[ORDERS], end[ORDERS], [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
+        (topic,) = await self.admin.describe_topics(["orders"])
+        used = offsets_between(0, end[ORDERS], topic.partitions[0].gaps)
+        return start[ORDERS], used, [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
 
     async def back_up_and_delete(self) -> tuple[int, int, list[tuple[Any, ...]]]:
         await back_up(self.folder, **self.settings)
@@ -107,7 +110,9 @@ def test_records_and_groups_keep_their_offsets(start: int, tmp_path: Path) -> No
             restored = await restore(tmp_path, **me.settings)
             assert (restored.records, restored.expired, await me.log()) == (count, [], before)
         committed = [(await me.admin.list_consumer_group_offsets(group))[ORDERS].offset for group in groups]
-        assert committed == [start, max(start, 7), 12]
+        (gap,) = (await me.admin.describe_topics(["orders"]))[0].partitions[0].gaps
+        assert gap.start == 12
+        assert committed == ([start, 7, gap.stop] if start < 12 else [gap.stop] * 3)
         await me.write([12])
         copied = await back_up(tmp_path, **me.settings)
         assert (copied.records, copied.missed, list(copied.renamed)) == (len(before[2]) + 1, 0, ["orders"])
@@ -225,6 +230,8 @@ def test_batches_suit_the_topic_and_a_partial_append_is_completed(
     async def append_one(admin: AsyncAdmin, *arguments: Any, **more: Any) -> int:
         """A new leader may have only the first batch of a request."""
         for _, header in batches(*arguments[3:] or [b""]):
+            if not header.record_count:  # the gap
+                break
             sent.append(header)
             return await APPEND_COPY(admin, *arguments[:3], arguments[3][: header.size_bytes], **more)
         return await APPEND_COPY(admin, *arguments, **more)

@@ -1,4 +1,4 @@
-"""A whole cluster under transactional load, every round of which is restored (rules B13 and B14).
+"""A whole cluster under transactional load, every round of which is restored (rules B13, B14 and 51).
 
 Brokers are killed, paused and cut off, and the bucket misbehaves. Sometimes a restore is rehearsed beside the cluster.
 In the end all disks are lost, and other and fewer brokers take over. `make simulate WORLD=restore` runs many seeds.
@@ -329,6 +329,27 @@ class RestoreWorld:
                 raise Breach("B14", "consumers of the restored cluster do not get what its logs and objects have")
             await as_client(other, self._go_on(other, restored, state.committed_offsets()))
         await self._await_no_orphans(other, restored.plan.cluster_id)
+        self.oracle.check_gaps(await self.oracle.state_of(name, objects), name)  # the same round, a second time
+        await self._restore_across_the_gap(other)
+
+    async def _restore_across_the_gap(self, other: ClusterWorld) -> None:
+        """The restored cluster's own backup must have the records on both sides of its gap."""
+        records = await as_client(other, read(other, *WRITTEN))
+        now_ms = time.time_ns() // 1_000_000
+        rounds = rounds_of(other)
+        await as_client(other, self._change_something(other))
+        await other.until(lambda: rounds.last is not None and rounds.last.name.time_ms > now_ms, "a round is made")
+        assert rounds.last is not None
+        name = rounds.last.name
+        state = await self.oracle.state_of(name, dict(self.bucket.objects))
+        if records != {partition: state.records[partition] for partition in WRITTEN}:
+            raise Breach(51, f"a restore of {name.key} lacks records of a cluster that has a gap")
+        self.oracle.check_gaps(state, name)
+
+    async def _change_something(self, other: ClusterWorld) -> None:
+        """An idle cluster makes no rounds."""
+        async with AsyncProducer(bootstrap_servers=other.bootstrap_servers) as producer:
+            await producer.send_and_wait("jobs", b"after the gap")
 
     async def _go_on(self, other: ClusterWorld, restored: Restored, offsets: dict[bytes, int]) -> None:
         async with AsyncAdmin(bootstrap_servers=other.bootstrap_servers) as admin:

@@ -1,0 +1,64 @@
+"""Leaves a gap in copies that lack the newest records of their source, before they are opened (rule 51)."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Collection
+from contextlib import suppress
+
+from ...proto.errors import ErrorCode, KafkaError, NonEmptyGroupError
+from ...proto.identifiers import NONE_ID
+from ...proto.offset_gaps import OFFSET_GAPS, gaps_of, offset_after_gap, past_gaps, with_gap
+from ...proto.records.batch import gap_batches
+from ..admin import AsyncAdmin
+from ..structs import ConfigResource, OffsetAndMetadata, TopicInfo
+from .archive.settings import read_topic_settings
+from .offset_reset import SHARE
+from .partitions import GapsByPartition, name_of
+
+logger = logging.getLogger(__name__)
+
+
+async def leave_gap(admin: AsyncAdmin, topic: TopicInfo) -> GapsByPartition:
+    """Moves the ends of a copy past all offsets that its source may have used, and returns all its gaps.
+
+    After an interruption it can be called again, which makes the gap longer.
+    """
+    partitions = [name_of(partition) for partition in topic.partitions]
+    starts = [await admin.append_copy(partition, topic.topic_id, NONE_ID) for partition in partitions]
+    gap_end = offset_after_gap(max(starts), time.time_ns() // 1_000_000)
+    listed = (await read_topic_settings(admin, topic.name)).get(OFFSET_GAPS, "")
+    setting = with_gap(listed, starts, gap_end)
+    await _store_setting(admin, topic.name, setting)  # first, so that a restore that resumes knows of it
+
+    for partition, start in zip(partitions, starts, strict=True):
+        batches = gap_batches(start, gap_end, leader_epoch=0)
+        if await admin.append_copy(partition, topic.topic_id, start, batches) != gap_end:
+            return await leave_gap(admin, topic)  # a copier was quicker, or a new leader has only one of the batches
+    return {partition: gaps_of(setting, partition.partition) for partition in partitions}
+
+
+async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded: Collection[str]) -> None:
+    """Moves the groups that had caught up to the ends of these gaps, so that Kafka's tools show no lag either."""
+    for group in await admin.list_consumer_groups():
+        if group.type == SHARE or group.group_id in excluded:  # the lag of a queue comes from the brokers
+            continue
+        moved = {}
+        for partition, commit in (await admin.list_consumer_group_offsets(group.group_id)).items():
+            offset = past_gaps(commit.offset, gaps.get(partition, ()))
+            if offset != commit.offset:
+                moved[partition] = OffsetAndMetadata(offset, commit.metadata)
+        if moved:
+            with suppress(NonEmptyGroupError):  # its members pass the gap as they read
+                await admin.alter_consumer_group_offsets(group.group_id, moved)
+
+
+async def _store_setting(admin: AsyncAdmin, topic: str, setting: str) -> None:
+    try:
+        await admin.alter_configs([ConfigResource("TOPIC", topic, {OFFSET_GAPS: setting})])
+    except KafkaError as error:
+        if error.error_code is not ErrorCode.INVALID_CONFIG:
+            raise
+        # A disaster cannot wait for `klamm features upgrade`.
+        logger.warning("The gap in %s will count as lag, because the cluster is not fully upgraded: %s", topic, error)
