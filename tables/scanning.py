@@ -11,15 +11,17 @@ from typing import Any, Final, Unpack
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..client.operations.partitions import GapsByPartition
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
+from ..proto.offset_gaps import offset_before, offsets_between
 from .connection import Connection, ConnectionArguments
 from .decoding import Decoder, OnError
 from .interfaces import RecordSource
 from .progress import progress_bar
 from .raw import RAW
-from .source import Ranges, read_ranges
+from .source import Ranges, gaps_in, length_of, read_ranges
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
 
@@ -71,19 +73,20 @@ def scan(
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
-    ends = ends or starts
-    chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
-    ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
+        ends = ends or starts
+        chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
+        ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
+        gaps = gaps_in(source, topic, ranges)
 
     registry = None if raw else link.registry()
-    sample = None if raw else _sample(link, ranges, sample_size)
+    sample = None if raw else _sample(link, ranges, gaps, sample_size)
     decoder = Decoder(
         topic, registry, schema=schema, prefix=prefix, on_error=on_error, timezone=timezone, sample=sample
     )
-    return Scan(topic, ranges, link, decoder, topic_id, ranges if latest else None, progress)
+    return Scan(topic, ranges, link, decoder, topic_id, ranges if latest else None, progress, gaps)
 
 
-def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | None:
+def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) -> pa.RecordBatch | None:
     """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
     end_count = 2 * sum(start < end for start, end in ranges.values())
     length = max(1, size // max(1, end_count))
@@ -94,10 +97,10 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | Non
             for partition, (start, end) in ranges.items():
                 head_end = min(start + length, end)
                 heads[partition] = (start, head_end)
-                tails[partition] = (max(head_end, end - length), end)
+                tails[partition] = (max(head_end, offset_before(end, length, gaps.get(partition, ()))), end)
             table = pa.Table.from_batches([*_read_limited(source, heads), *_read_limited(source, tails)], RAW)
             has_value = table["_value"].null_count < len(table)
-            has_read_all = _length(heads) + _length(tails) == _length(ranges)
+            has_read_all = length_of(heads, gaps) + length_of(tails, gaps) == length_of(ranges, gaps)
             if has_value or has_read_all:
                 return pa.concat_batches(table.to_batches()) if len(table) else None
             length *= 8
@@ -138,6 +141,7 @@ class Scan:
     _latest_in: Ranges | None
     """With `latest`, the ranges before any split: a record of one part may be replaced by one of a later part."""
     _shows_progress: bool
+    _gaps: GapsByPartition
 
     @property
     def schema(self) -> pa.Schema:
@@ -156,18 +160,20 @@ class Scan:
         if n < 1:
             raise ValueError("n must be at least 1")
         parts: list[Ranges] = [{} for _ in range(n)]
-        total = _length(self.ranges)
-        before = 0  # the number of offsets in the earlier partitions
+        total = length_of(self.ranges, self._gaps)
+        reached = 0  # the number of offsets up to the end of the current partition
         for name, (start, end) in self.ranges.items():
-            cuts = [min(end, start + max(0, total * number // n - before)) for number in range(n + 1)]
+            gaps = self._gaps.get(name, ())
+            reached += offsets_between(start, end, gaps)
+            counts_after = [max(0, reached - total * number // n) for number in range(1, n + 1)]
+            cuts = [start, *(max(start, offset_before(end, count, gaps)) for count in counts_after)]
             for part, first, last in zip(parts, cuts, cuts[1:], strict=False):
                 if first < last:
                     part[name] = first, last
-            before += end - start
         return [replace(self, ranges=part, _shows_progress=False) for part in parts]
 
     def __repr__(self) -> str:
-        what = f"{'the latest of ' if self._latest_in else ''}up to {_length(self.ranges):,} records"
+        what = f"{'the latest of ' if self._latest_in else ''}up to {length_of(self.ranges, self._gaps):,} records"
         columns = "".join(f"\n  {field.name}: {field.type}" for field in self.schema)
         return f"Scan of {self.topic}: {what} in {len(self.ranges)} partition(s){columns}"
 
@@ -179,8 +185,12 @@ class Scan:
                 _, end = self._latest_in[partition]
                 ahead[partition] = (start, end)
 
-        total = _length(self.ranges) + _length(ahead)
-        with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as advance:
+        total = length_of(self.ranges, self._gaps) + length_of(ahead, self._gaps)
+        with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as show:
+
+            def advance(passed: Ranges) -> None:
+                show(length_of(passed, self._gaps))
+
             last_offsets = _last_offsets(read_ranges(source, ahead, advance)) if self._latest_in else None
             for raw in read_ranges(source, self.ranges, advance):
                 if last_offsets is not None:
@@ -191,10 +201,6 @@ class Scan:
                 raise OffsetOutOfRangeError(
                     f"topic {self.topic!r} was deleted and created again since the scan was made"
                 )
-
-
-def _length(ranges: Ranges) -> int:
-    return sum(end - start for start, end in ranges.values())
 
 
 def _last_offsets(batches: Iterator[pa.RecordBatch]) -> dict[int, pa.Array]:

@@ -46,6 +46,7 @@ from ...cluster.topic_names import topic_name_error
 from ...cluster.topic_tuning import WITHOUT_EFFECT
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
+from ...proto.offset_gaps import OFFSET_GAPS
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
 
 RESOURCE_TYPES: Final = (
@@ -150,7 +151,10 @@ class ConfigDescriber:
             if key.name in overrides:
                 synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
             is_ignored = key.name in WITHOUT_EFFECT
-            yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False, is_ignored=is_ignored)
+            read_only = key.name == OFFSET_GAPS  # so that MirrorMaker does not give it to another topic
+            yield described_by(
+                key.name, synonyms, key.type, key.documentation, read_only=read_only, is_ignored=is_ignored
+            )
 
     def _broker_synonyms(
         self, image: MetadataImage, broker_name: str, key: ConfigKey, default: str | None

@@ -179,8 +179,8 @@ def _changes(
             return value
         wanted[config.name] = value
     if resource.replace:
-        # No copy is promoted by accident, and none forgets its sources.
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS})
+        # No copy is promoted by accident, and no topic forgets its sources or its gaps.
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS, OFFSET_GAPS})
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted and (name != SHARE_START or has_copied_authors):

@@ -31,6 +31,7 @@ from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ..connection import Connection, ConnectionArguments
 from ..decoding import Decoder
+from ..source import gaps_in, length_of
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
 from .columns import storable
@@ -388,7 +389,8 @@ class Sink(ConsumerRebalanceListener):
     def _report(self, stored: Mapping[int, int]) -> None:
         """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
         offsets = {name: stored.get(name.partition, 0) for name in self._source.assignment()}
-        self._progress.lag = sum(end - offsets[name] for name, end in self._source.end_offsets(offsets).items())
+        unread = {name: (offsets[name], end) for name, end in self._source.end_offsets(offsets).items()}
+        self._progress.lag = length_of(unread, gaps_in(self._source, self._topic, unread))
         try:
             self._source.commit(offsets)
         except KafkaError as error:

@@ -27,7 +27,10 @@ class TopicsView(Protocol):
         """The metadata offset."""
 
     def epoch_floor(self) -> int:
-        """Returns the number that a new epoch must exceed, because topics were restored (`epoch_floor.py`)."""
+        """Returns the number that a new epoch must exceed, because topics were restored (`epoch_floor.py`).
+
+        Unlike the rest of the view, it follows the newest metadata.
+        """
 
     def names(self) -> Iterable[str]: ...
 

@@ -75,6 +75,7 @@ class StreamsGroup:
         self._settings = settings
         self._wall_ms = wall_ms
         self._heartbeats = Heartbeats(topics, pace)
+        self._topics = topics
         self._pending: PendingAppends[tuple[GroupChange, int]] = PendingAppends()  # with the time of the decision
         self._deadlines = MemberDeadlines()
         self._has_untimed_members = False  # members were loaded, and have no deadlines yet
@@ -202,6 +203,7 @@ class StreamsGroup:
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
         """Notes the new topics. As in Kafka, the next heartbeat takes the change into account."""
+        self._topics = topics
         self._heartbeats.topics_changed(topics)
         return []
 

@@ -31,6 +31,7 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restore import _describe
 from klamm.deploy.node.restoring import take_over
 from klamm.proto.identifiers import TopicPartition
+from klamm.proto.offset_gaps import Gaps
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.rounds_pb2 import RoundResponse
 from simulator.schedule import AUTHORIZER
@@ -73,6 +74,9 @@ class Cluster:
                         await sent
 
         await as_client(self.world, work())
+
+    def gaps(self, partition: TopicPartition = T) -> Gaps:
+        return rounds_of(self.world)._metadata.image.offset_gaps(*partition)
 
     async def values(self, partition: TopicPartition = T) -> dict[int, int]:
         found = await as_client(self.world, read(self.world, partition))
@@ -189,7 +193,9 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
         old, other = rounds_of(it.world).last, await it.restored()
         await other.write(range(4, 5), "uncopied")
         assert await other.values() == numbered(range(3, 10))
-        assert await other.values(TopicPartition("uncopied", 0)) == {4: 4}
+        uncopied = TopicPartition("uncopied", 0)
+        (gap,) = other.gaps(uncopied)
+        assert (gap.start, await other.values(uncopied)) == (4, {gap.stop: 4})
         await other.back_up()
         new = rounds_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
@@ -308,7 +314,7 @@ def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_a
             it = await it.restored()
             await take_over(it.bucket, rounds_of(it.world)._bucket.prefix[:-1])
             await asyncio.sleep(5)
-        assert await it.values() == numbered(range(60))
+        assert list((await it.values()).values()) == list(range(60))
         await it.admin(lambda admin: admin.delete_topics(["t"]))
         await asyncio.sleep(15)
         prefix = rounds_of(it.world)._bucket.prefix
@@ -452,7 +458,7 @@ def test_b14_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(los
         assert await other.values(TopicPartition("unrelated", 0)) == numbered(range(3))
         assert await other.values(TopicPartition("tied", 0)) == {0: 0}
         await other.write(range(7, 8))
-        assert await other.values() == {0: 0, 3: 7}  # the group does not skip the new record
+        assert await other.values() == {0: 0, other.gaps()[0].stop: 7}  # the group does not skip the new record
 
     run(scenario, brokers=3, retention_ms=0)
 

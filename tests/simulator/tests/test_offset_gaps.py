@@ -1,0 +1,147 @@
+"""Everything that reads a log passes the gap of a restore (rule 51). `worlds/restore.py` does this for the bucket."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from klamm.client import AsyncAdmin, AsyncProducer, AsyncShareConsumer, NewTopic
+from klamm.client.operations.archive.topic_restore import TopicRestore
+from klamm.proto.copies import COPY_OF
+from simulator.lone_client import simulate_client
+from simulator.tests.test_restore import ORDERS, Operator
+from simulator.worlds.cluster import ClusterWorld
+
+Test = Callable[[Operator, ClusterWorld], Awaitable[None]]
+
+
+def run(folder: Path, test: Test, brokers: int = 1, **topic_settings: str) -> None:
+    configs = {name.replace("_", "."): value for name, value in topic_settings.items()}
+
+    async def client(settings: dict[str, Any], world: ClusterWorld) -> None:
+        await world.until(lambda: all(node.serving for node in world.brokers.values()), "the brokers serve")
+        async with AsyncAdmin(**settings) as admin:
+            await admin.create_topics([NewTopic("orders", 1, brokers, topic_configs=configs)])
+            await test(Operator(settings, admin, folder), world)
+
+    simulate_client(client, brokers)
+
+
+async def offsets(me: Operator) -> list[int]:
+    _, _, records = await me.log()
+    return [record[0] for record in records]
+
+
+async def gaps(me: Operator) -> tuple[range, ...]:
+    (topic,) = await me.admin.describe_topics(["orders"])
+    return topic.partitions[0].gaps
+
+
+async def restart_all(world: ClusterWorld) -> None:
+    for node in world.brokers.values():
+        node.kill()
+        node.start()
+    await world.until(lambda: all(node.serving for node in world.brokers.values()), "the brokers serve")
+
+
+def test_rule_51_each_restore_of_one_backup_continues_past_the_one_before(tmp_path: Path) -> None:
+    async def test(me: Operator, _: ClusterWorld) -> None:
+        await me.write(range(2))
+        await me.back_up_and_delete()
+        newest = 10**9
+        for _attempt in range(2):
+            await me.restore()
+            await me.write(range(3))
+            written = await offsets(me)
+            assert written[:2] == [0, 1]
+            assert written[2] > newest
+            newest = written[-1]
+            await me.admin.delete_topics(["orders"])
+
+    run(tmp_path, test)
+
+
+@pytest.mark.parametrize("count", [2, 0])
+def test_rule_51_backups_followers_and_restarts_pass_gaps(count: int, tmp_path: Path) -> None:
+    async def test(me: Operator, world: ClusterWorld) -> None:
+        await me.write(range(count))
+        for number in range(3):
+            me.folder = tmp_path / str(number)
+            before = await me.back_up_and_delete()
+            await me.restore()
+            assert await me.restore() == 0
+            await restart_all(world)
+            assert await me.log() == before
+            await me.write([number])
+        assert await offsets(me) == [*range(count), *(gap.stop for gap in await gaps(me))]
+
+    run(tmp_path, test, brokers=2, min_insync_replicas="2")
+
+
+def test_a_restore_that_is_interrupted_after_its_gap_resumes(tmp_path: Path) -> None:
+    alter = TopicRestore._alter
+
+    async def never_open(restore: TopicRestore, settings: dict[str, str | None]) -> None:
+        if settings == {COPY_OF: None}:
+            raise InterruptedError
+        await alter(restore, settings)
+
+    async def test(me: Operator, _: ClusterWorld) -> None:
+        await me.write(range(2))
+        before = await me.back_up_and_delete()
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(InterruptedError):
+            patch.setattr(TopicRestore, "_alter", never_open)
+            await me.restore()
+        await me.restore()
+        assert await me.log() == before
+        await me.write([2])
+
+    run(tmp_path, test)
+
+
+def test_rule_51_compaction_passes_a_gap(tmp_path: Path) -> None:
+    async def test(me: Operator, world: ClusterWorld) -> None:
+        await me.write([0, 1])
+        await me.back_up_and_delete()
+        await me.restore()
+        await me.write([1, *range(2, 12)])
+        await asyncio.sleep(60)  # for the cleaner, in simulated time
+        await restart_all(world)
+        (gap,) = await gaps(me)
+        assert await offsets(me) == [0, *range(gap.stop, gap.stop + 11)]
+
+    run(tmp_path, test, cleanup_policy="compact", segment_bytes="1024", min_cleanable_dirty_ratio="0.01")
+
+
+def test_rule_51_a_queue_passes_a_gap_and_does_not_count_it(tmp_path: Path) -> None:
+    async def test(me: Operator, _: ClusterWorld) -> None:
+        async def lag() -> int | None:
+            return (await me.admin.list_share_group_offsets("workers"))[ORDERS].lag
+
+        await me.admin.alter_share_group_offsets("workers", {ORDERS: 0})
+        await me.admin.alter_share_group_offsets("idle", {ORDERS: 0})
+        await me.write([0])
+        await me.back_up_and_delete()
+        await me.restore()
+        assert await lag() == 1
+        await me.write([1])
+        assert await lag() == 2
+        await me.admin.ensure_delays("orders")
+        async with AsyncProducer(**me.settings) as producer:
+            await producer.send_and_wait("orders", b"", b"2", delay=1)
+
+        keys = []
+        async with AsyncShareConsumer("orders", group_id="workers", **me.settings) as worker:
+            while len(keys) < 3:
+                if job := await worker.poll(1_000):
+                    async with job:
+                        keys.append(job.record.key)
+        assert (keys, await lag()) == ([b"0", b"1", b"2"], 0)
+
+        await me.admin.delete_records({ORDERS: -1})
+        assert (await me.admin.list_share_group_offsets("idle"))[ORDERS].deleted == 3
+
+    run(tmp_path, test)
