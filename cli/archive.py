@@ -11,6 +11,7 @@ import typer
 
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
+from ..proto.identifiers import WORKERS_MAX
 from .completion import complete_topic
 from .folder import FOLDER, Folder, option_for
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
@@ -25,8 +26,12 @@ WithoutSchemas = Annotated[
 ]
 
 
-def _for_bucket(text: str, metavar: str | None, *names: str) -> Any:
-    return typer.Option(*names, metavar=metavar, help=f"Bucket: {text[0].lower()}{text[1:]}")
+def _for_bucket(text: str, metavar: str | None, *names: str, **limits: Any) -> Any:
+    return typer.Option(*names, metavar=metavar, help=f"Bucket: {text[0].lower()}{text[1:]}", **limits)
+
+
+def _first_port(purpose: str) -> Any:
+    return _for_bucket(f"The local cluster's first port for {purpose}, as in `klamm up`.", "PORT", min=1, max=65335)
 
 
 def backup(
@@ -131,8 +136,16 @@ def restore(
     broker: Annotated[
         list[str] | None, _for_bucket("A broker of the new cluster on another machine. Can be repeated.", "ID[:RACK]")
     ] = None,
+    workers: Annotated[
+        int | None,
+        _for_bucket("The lowest num.workers of those brokers. Default: that of --config.", "N", min=1, max=WORKERS_MAX),
+    ] = None,
     join: Annotated[str | None, _for_bucket("On further machines: the id that the first has printed.", "ID")] = None,
     brokers: Annotated[int | None, _for_bucket("The number of brokers of a local cluster. Default: 3.", "N")] = None,
+    broker_port: Annotated[int | None, _first_port("gRPC")] = None,
+    controller_port: Annotated[int | None, _first_port("controllers")] = None,
+    kafka_port: Annotated[int | None, _first_port("Kafka clients")] = None,
+    http_port: Annotated[int | None, _first_port("metrics")] = None,
     secure: Annotated[
         bool | None,
         _for_bucket(
@@ -158,10 +171,11 @@ def restore(
     A bucket fills stopped, empty nodes: those of --config, or else a local cluster for `klamm up`. See
     docs/operations/object-storage.md.
     """
+    ports = (broker_port, controller_port, kafka_port, http_port)
     if "://" not in source:
         bucket_options = (at, cluster, lists, leave_out, take_over, take_over_for, join, old_is_down)
         node_options = (config, broker, brokers, secure is not None, setting, testing)
-        if any(bucket_options) or any(node_options):
+        if any(bucket_options) or any(node_options) or workers or any(ports):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
         servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
         _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, servers)
@@ -169,8 +183,11 @@ def restore(
     if topics or keep_records or with_rights or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
     check_operating_system()
+    if config and any(ports):
+        fail("the files of --config have the ports of their nodes; the port options are for a local cluster", code=2)
     from ..deploy.node.restore import RestoreOptions, run_restore  # here, because it imports the servers
     from .bucket_restore import restore_local_cluster
+    from .up import UpOptions
 
     options = RestoreOptions(
         url=source,
@@ -180,6 +197,7 @@ def restore(
         at_ms=None if at is None else _parse_at(at),
         left_out_topics=leave_out or (),
         other_brokers=dict(map(_parse_broker, broker or ())),
+        other_worker_count=workers,
         join=join,
         list_only=lists,
         take_over=take_over,
@@ -190,9 +208,9 @@ def restore(
     )
     if config or lists or take_over_for:
         raise typer.Exit(run_restore(options))
-    if broker or join:
+    if broker or workers or join:
         fail("name the files of the nodes on this machine with --config", code=2)
-    restore_local_cluster(options, folder, brokers=brokers, secure=bool(secure))
+    restore_local_cluster(options, folder, UpOptions(brokers, None, *ports, combined=False, secure=bool(secure)))
     say(f"Start it with: klamm up{option_for(folder)}")
 
 

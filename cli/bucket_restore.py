@@ -17,15 +17,16 @@ from ..deploy.machine.restoring import prepare_restore
 from ..deploy.machine.security_files import ADMIN, APP, authority_path, first_users, user_folder
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
 from ..deploy.node.restore import LoginsNeededError, RestoreOptions, run_restore
+from ..proto.bucket_url import BucketUrl
 from .terminal.output import fail, say
 from .terminal.tables import shown_path
 from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_settings
 
 
-def restore_local_cluster(options: RestoreOptions, folder: Path, *, brokers: int | None, secure: bool) -> None:
+def restore_local_cluster(options: RestoreOptions, folder: Path, wanted: UpOptions) -> None:
     """Restores a round into this folder. A new cluster becomes a secure one if the round needs that."""
     try:
-        _restore(options, folder, brokers=brokers, secure=secure)
+        _restore(options, folder, wanted)
     except LoginsNeededError:
         if exists(folder):
             fail(
@@ -33,12 +34,12 @@ def restore_local_cluster(options: RestoreOptions, folder: Path, *, brokers: int
                 "or add --no-secure to let every account on this computer read the records"
             )
         say("The old cluster had users or ACLs, so this one needs TLS and logins. --no-secure turns that off.")
-        _restore(options, folder, brokers=brokers, secure=True)
+        _restore(options, folder, replace(wanted, secure=True))
 
 
-def _restore(options: RestoreOptions, folder: Path, *, brokers: int | None, secure: bool) -> None:
+def _restore(options: RestoreOptions, folder: Path, wanted: UpOptions) -> None:
     settings = list(options.bucket_settings)
-    with _local_cluster(options.url, folder, brokers=brokers, secure=secure, settings=settings) as layout:
+    with _local_cluster(options.url, folder, wanted, settings) as layout:
         options = replace(
             options,
             config_files=[node.config_path for node in layout.nodes],
@@ -61,17 +62,17 @@ def _print_logins(folder: Path) -> None:
 
 
 @contextmanager
-def _local_cluster(
-    url: str, folder: Path, *, brokers: int | None, secure: bool, settings: list[str] | None
-) -> Iterator[ClusterLayout]:
+def _local_cluster(url: str, folder: Path, wanted: UpOptions, settings: list[str]) -> Iterator[ClusterLayout]:
     """Locks the folder, writes the files of its nodes, and yields their layout.
 
     If the folder has no cluster, one is created, and removed again if the block fails.
     """
-    if brokers is not None and not 1 <= brokers <= 100:
+    if wanted.brokers is not None and not 1 <= wanted.brokers <= 100:
         fail("--brokers must be 1 to 100", code=2)
-    wanted = UpOptions(brokers, None, None, None, None, None, False, secure)
     wanted = replace(wanted, settings=read_settings(settings), bucket=read_bucket(url, "source"))
+    bucket = BucketUrl.parse(url)
+    if bucket.scheme == "file" and not Path(bucket.path).is_dir():  # a new cluster would create it
+        fail(f"there is no folder {bucket.path}; check the URL, or mount its disk")
     if is_new := not exists(folder):
         check_new_folder(folder)
         check_no_nodes(folder)
@@ -88,7 +89,7 @@ def _local_cluster(
 
 
 def _plan(wanted: UpOptions) -> ClusterPlan:
-    """Plans the new cluster, on free ports if necessary.
+    """Plans the new cluster, on free ports if the usual ones are taken and the user has chosen none.
 
     The usual ports may be those of the cluster whose restore is rehearsed.
     """
@@ -96,6 +97,8 @@ def _plan(wanted: UpOptions) -> ClusterPlan:
     try:
         check_ports(plan)
     except DeployError:
+        if wanted.broker_port or wanted.controller_port or wanted.kafka_port or wanted.http_port:
+            raise
         with ExitStack() as held:
             count = plan.controllers + 2 * plan.brokers
             ports = [held.enter_context(closing(PortReservation(plan.host))).port for _ in range(count)]

@@ -491,10 +491,31 @@ class RestorePlan(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class WorkersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ROUND_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     OLD_CLUSTER_ID_FIELD_NUMBER: _builtins.int
     RACKS_FIELD_NUMBER: _builtins.int
+    WORKERS_FIELD_NUMBER: _builtins.int
     NEWEST_NUMBER_FIELD_NUMBER: _builtins.int
     RESTORED_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
@@ -509,6 +530,10 @@ class RestorePlan(_message.Message):
     def racks(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
         """of all brokers, by id"""
 
+    @_builtins.property
+    def workers(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """the broker of each further worker, by the worker's id"""
+
     def __init__(
         self,
         *,
@@ -516,12 +541,13 @@ class RestorePlan(_message.Message):
         cluster_id: _builtins.str = ...,
         old_cluster_id: _builtins.str = ...,
         racks: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
+        workers: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
         newest_number: _builtins.int = ...,
         restored_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["round", b"round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,7 +6,7 @@ metadata and a log of each replica in their folders.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from uuid import NAMESPACE_OID, UUID, uuid5
 
@@ -50,6 +50,12 @@ def plan_restore(
         )
         for broker_id in sorted(racks)
     }
+    for worker_id, broker_id in sorted(plan.workers.items()):
+        broker = brokers[BrokerId(broker_id)]
+        brokers[BrokerId(worker_id)] = replace(broker, broker_id=BrokerId(worker_id), worker_of=broker.broker_id)
+    # A new worker would get nothing if the topics stayed where they were.
+    has_new_workers = not dict(plan.workers).items() <= old.workers.items()
+    kept_ids = () if has_new_workers else brokers.keys()
     placer = ReplicaPlacer(replace(MetadataImage.empty(), brokers=brokers), seed=0)
     image = replace(
         old,
@@ -60,7 +66,7 @@ def plan_restore(
         next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
         # Clients ignore a leader whose epoch is lower than one that they have seen in that first copy.
         first_leader_epoch=LeaderEpoch(max(old.first_leader_epoch, id_floor_at(plan.restored_ms))),
-        topics={name: _placed(topic, placer, racks) for name, topic in old.topics.items()},
+        topics={name: _placed(topic, placer, kept_ids) for name, topic in old.topics.items()},
         # The settings of single brokers, such as the paths of their certificates, were meant for other machines.
         configs={
             (kind, name): entries
@@ -77,6 +83,7 @@ def plan_restore(
             cluster_id=cluster_id,
             log_dir_id=log_dir_id(cluster_id, broker_id).bytes,
             position=position,
+            worker_of=brokers[broker_id].worker_of,
         )
         for broker_id in brokers
     }
@@ -119,13 +126,13 @@ def _gap_records(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataReco
         yield config_record(CONFIG_RESOURCE_TOPIC, name, OFFSET_GAPS, gaps)
 
 
-def _placed(topic: TopicImage, placer: ReplicaPlacer, racks: Mapping[int, str]) -> TopicImage:
+def _placed(topic: TopicImage, placer: ReplicaPlacer, kept_ids: Collection[int]) -> TopicImage:
     """Returns the topic with its replicas on the new brokers.
 
-    A topic stays where it was if all its brokers are back.
+    A topic stays where it was if all its brokers are among `kept_ids`.
     """
     replicas = [partition.target_replicas or partition.replicas for partition in topic.partitions]
-    if not all(broker_id in racks for assignment in replicas for broker_id in assignment):
+    if not all(broker_id in kept_ids for assignment in replicas for broker_id in assignment):
         replicas = placer.place(len(replicas), min(max(map(len, replicas)), placer.broker_count))
     partitions = (
         PartitionImage(

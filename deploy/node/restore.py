@@ -51,6 +51,7 @@ class RestoreOptions:
     at_ms: int | None
     left_out_topics: Sequence[str]
     other_brokers: Mapping[int, str]  # the rack of each broker on another machine
+    other_worker_count: int | None
     join: str | None
     list_only: bool
     take_over: bool
@@ -79,6 +80,7 @@ def run_restore(options: RestoreOptions) -> int:
             options.is_testing,
             credentials_from(options.users),
             partial(_check_protection, options, brokers),
+            options.other_worker_count,
         )
         asyncio.run(_run(machine, options))
     except (KafkaError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -62,7 +62,7 @@ from ...controller.recovery.folders import survey_controller, write_recovered
 from ...controller.recovery.plan import RecoveryError, RecoveryPlan
 from ...controller.recovery.restore_plan import log_dir_id, plan_restore
 from ...proto.errors import KafkaStorageError
-from ...proto.identifiers import TopicId
+from ...proto.identifiers import BrokerId, TopicId, worker_ids
 from ...proto.rounds_pb2 import RestorePlan, Round
 from .survey import controller_folder
 
@@ -85,6 +85,7 @@ class Machine:
     is_for_tests: bool = False
     users: Sequence[ScramCredential] = ()  # they get these passwords; only if all controllers are on this machine
     check_metadata: Callable[[MetadataImage], None] = lambda _: None  # raises to refuse a round before it is written
+    other_worker_count: int | None = None  # num.workers on other machines; None: as on this one
 
     async def restore(
         self,
@@ -104,7 +105,8 @@ class Machine:
         racks = {**(racks or {}), **{config.node_id: config.rack or "" for config, _ in self.brokers}}
         if not racks:
             raise RecoveryError("name the brokers of the new cluster, with --config or with --broker")
-        self._require_empty()
+        workers = self._plan_workers(racks)
+        self._require_empty(workers)
         cluster_id = cluster_id or await _only_cluster(self.store)
         tried = set[RoundName]()
         while True:  # a cluster that still runs makes new rounds and deletes old ones
@@ -122,10 +124,38 @@ class Machine:
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
                 plan.newest_number = names[-1].number
                 plan.restored_ms = SystemClock().wall_ms()
+                plan.workers.update(workers)
                 self._adjust(plan.round, left_out)
                 return await self._carry_out(plan, is_first=True)
             except UnreadableObjectError as error:
                 on_skipped(name, error)
+
+    def _plan_workers(self, broker_ids: Collection[int]) -> dict[int, int]:
+        """Returns the broker of each further worker in the new cluster."""
+        counts: dict[int, int] = {config.node_id: config.num_workers for config, _ in self.brokers}
+        other_count = self.other_worker_count or min(counts.values(), default=1)
+        workers: dict[int, int] = {}
+        for broker_id in broker_ids:
+            workers |= dict.fromkeys(worker_ids(broker_id, counts.get(broker_id, other_count)), broker_id)
+        if taken := workers.keys() & broker_ids:
+            raise RecoveryError(f"{min(taken)} is a worker; name only brokers with --broker, and use --workers")
+        return workers
+
+    def _with_workers(self, workers: Mapping[int, int]) -> Iterator[tuple[BrokerConfig, FileSystem]]:
+        """Yields this machine's brokers, and those of their workers that get partitions.
+
+        :raises RecoveryError: a broker lacks one of these workers.
+        """
+        for config, files in self.brokers:
+            planned = sorted(BrokerId(worker_id) for worker_id in workers if workers[worker_id] == config.node_id)
+            if len(planned) >= config.num_workers:
+                raise RecoveryError(
+                    f"the first restore has planned num.workers={len(planned) + 1} for broker {config.node_id}. Set "
+                    f"that, or empty the restored folders and begin again with --workers {config.num_workers}"
+                )
+            yield config, files
+            for worker_id in planned:
+                yield config.of_worker(worker_id), files
 
     def _adjust(self, state: Round, left_out: Collection[str]) -> None:
         """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
@@ -152,12 +182,12 @@ class Machine:
             raise RecoveryError(f"the first restore was not told of broker {others[0]}; start that one empty")
         if any(len(config.voters) < 2 for config, _ in self.controllers):  # it might form a quorum of its own
             raise RecoveryError("without others in controller.quorum.voters, a controller belongs in the first restore")
-        self._require_empty()
+        self._require_empty(plan.workers)
         return await self._carry_out(plan, is_first=False)
 
-    def _require_empty(self) -> None:
+    def _require_empty(self, workers: Mapping[int, int]) -> None:
         used = []
-        for broker, files in self.brokers:
+        for broker, files in self._with_workers(workers):
             for folder in map(str, broker.log_dirs):
                 if files.status(f"{folder}/{RESTORING}") is None:
                     claims = FolderClaims(files, [folder], broker.node_id)
@@ -180,7 +210,7 @@ class Machine:
         recovery = plan_restore(old, plan, self.users, secret)
         async with AsyncExitStack() as stack:
             disks: dict[int, LogDirs] = {}
-            for config, files in self.brokers:
+            for config, files in self._with_workers(plan.workers):
                 disks[config.node_id] = self._open(config, files, plan.cluster_id)
                 stack.push_async_callback(disks[config.node_id].shutdown, clean=False)
             aborted_count = await self._write_logs(plan, old, recovery.state.image, disks)
@@ -191,7 +221,7 @@ class Machine:
             key = f"{plan.cluster_id}/{RESTORED_FROM}{plan.old_cluster_id}"
             await put_checked(Bucket(self.store, plan.cluster_id), key, encode(plan))
         self._write_controllers(recovery)
-        for config, files in self.brokers:
+        for config, files in self._with_workers(plan.workers):
             for folder in config.log_dirs:
                 files.remove(f"{folder}/{RESTORING}")
                 files.sync_folder(str(folder))
@@ -230,7 +260,7 @@ class Machine:
             partition = topic.partitions[entry.partition]
             logs = []
             for replica in (replica for replica in partition.replicas if replica in disks):
-                config = LogConfig.from_topic_config(new.topic_config(topic.name, defaults[replica]))
+                config = LogConfig.from_topic_config(new.topic_config(topic.name, defaults[new.node_of(replica)]))
                 logs.append(disks[replica].create(topic.name, topic.topic_id, entry.partition, config))
             if logs:
                 record = old.remote_log(partition.topic_id_partition)

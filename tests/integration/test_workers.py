@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 import threading
@@ -21,6 +22,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
+from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = pytest.mark.integration
@@ -34,8 +36,9 @@ PARTITIONS = 6
 class Nodes:
     """The processes and their files."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, settings: str = "") -> None:
         self.folder = folder
+        self._settings = settings
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self._first_port = free_range(2 * len(IDS) * len(LISTENERS))
         self.servers = ",".join(self.address(node_id, "GRPC") for node_id in IDS)
@@ -49,7 +52,7 @@ class Nodes:
     def address(self, node_id: int, listener: str) -> str:
         return f"{HOST}:{self._first_port + 2 * (len(IDS) * LISTENERS.index(listener) + node_id - 1)}"
 
-    def start(self, node_id: int, *arguments: str, workers: int = 2) -> None:
+    def write_config(self, node_id: int, workers: int = 2) -> Path:
         config = self.folder / f"{node_id}.properties"
         config.write_text(
             f"node.id={node_id}\nnum.workers={workers}\n"
@@ -60,7 +63,12 @@ class Nodes:
             f"listener.name.nodes.ssl.keystore.location={self.folder}/{node_id}.pem\n"
             f"listener.name.nodes.ssl.truststore.location={self.folder}/ca.pem\n"
             "offsets.topic.num.partitions=2\ntransaction.state.log.num.partitions=2\n"
+            f"{self._settings}"
         )
+        return config
+
+    def start(self, node_id: int, *arguments: str, workers: int = 2) -> None:
+        config = self.write_config(node_id, workers)
         command = [sys.executable, "-P", "-m", "klamm.deploy.node", "--config", str(config), *arguments]
         with (self.folder / f"{node_id}.log").open("ab") as log:
             self.processes[node_id] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -267,3 +275,33 @@ def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
                 broker for topic in admin.describe_topics() for each in topic.partitions for broker in each.replicas
             ]
         assert abs(held.count(3) - held.count(1003)) <= 1
+
+
+@pytest.mark.full
+@pytest.mark.timeout(300)
+def test_a_restore_gives_partitions_to_all_workers(tmp_path: Path) -> None:
+    url = (tmp_path / "bucket").as_uri()
+    with LocalCluster(1, 1, combined=True, bucket=url, spare=False) as old:
+        with Admin(bootstrap_servers=old.bootstrap_servers) as admin:
+            admin.create_topics([NewTopic("orders", PARTITIONS, 1)])
+        with Producer(bootstrap_servers=old.bootstrap_servers) as producer:
+            for partition in range(PARTITIONS):
+                producer.send("orders", b"order", partition=partition).get(timeout=60)
+        old.stop()
+
+    new = Nodes(tmp_path, f"remote.log.storage.url={url}\n")
+    first = run_klamm("restore", url, f"--config={new.write_config(1)}", "--broker=2", "--broker=3", is_known=True)
+    assert first.returncode == 0, first.stderr
+    [join] = re.findall(r"--join=\S+", first.stdout)
+    for node_id, workers, exit_code in ((2, 1, 1), (2, 2, 0), (3, 2, 0)):
+        joined = run_klamm("restore", url, f"--config={new.write_config(node_id, workers)}", join, is_known=True)
+        assert joined.returncode == exit_code, joined.stderr
+
+    with ExitStack() as stack:
+        stack.callback(new.kill_all)
+        for node_id in IDS:
+            new.start(node_id)
+        new.wait_until_ready()
+        assert new.run("consume", "orders", "--from-beginning", "--exit-at-end").count("order") == PARTITIONS
+        [topic] = stack.enter_context(Admin(bootstrap_servers=new.servers)).describe_topics(["orders"])
+        assert {partition.replicas[0] for partition in topic.partitions} == {1, 2, 3, 1001, 1002, 1003}

@@ -1,6 +1,7 @@
 """`klamm restore URL` refuses wrong options, and the image runs the same commands as everybody else."""
 
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -24,6 +25,22 @@ def test_a_wrong_url_is_not_blamed_on_an_option_of_another_command(tmp_path: Pat
     assert refused.returncode == 2
     assert "s3://" in refused.stderr
     assert "--bucket" not in refused.stderr
+
+
+def test_a_mistyped_folder_is_named_and_not_created(tmp_path: Path) -> None:
+    mistyped = tmp_path / "bukcet"
+    refused = run_klamm("restore", mistyped.as_uri(), folder=tmp_path, is_known=True)
+    assert refused.returncode == 1
+    assert "bukcet" in refused.stderr
+    assert not mistyped.exists()
+
+
+def test_a_chosen_port_that_is_taken_is_not_replaced_by_another(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        option = f"--kafka-port={taken.getsockname()[1]}"
+        refused = run_klamm("restore", tmp_path.as_uri(), option, folder=tmp_path, is_known=True)
+    assert refused.returncode == 1
+    assert "--kafka-port" in refused.stderr
 
 
 @pytest.mark.parametrize("command", ["recover", "restore"])
