@@ -445,6 +445,8 @@ class BrokerComponents:
         await self.groups.on_metadata(old, new)
         await self.transactions.on_metadata(old, new)
         await self._dynamic.on_metadata(new)
+        if new.configs is not old.configs:
+            self.metrics.copies.forget_former_copies()
         if self.tiering is None and new.configs is not self._configs_seen:
             self._report_missing_bucket(new)
         if self._on_replicas is not None:

@@ -238,6 +238,7 @@ class BrokerServer:
             asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
             asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
             asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
+            asyncio.create_task(components.metrics.copies.watch(), name="copy-watch"),
             asyncio.create_task(self._watch_connections(), name="connection-watch"),
             asyncio.create_task(
                 components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"

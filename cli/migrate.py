@@ -13,6 +13,7 @@ import typer
 
 from ..client.operations.units import parse_size_bytes, shown_value, size_text
 from ..client.operations.wording import count_of, time_ago
+from ..proto.copy_notes import LAG_MS_MAX
 from .chosen_registry import RegistryUrl, registry_errors, required_registry, source_registry
 from .commands import command_group
 from .terminal.output import (
@@ -130,6 +131,10 @@ def copy(
     without_rights: WithoutRights = False,
     tier: Tier = None,
     once: Annotated[bool, typer.Option("--once", help="End when the copies have all that the source has now.")] = False,
+    overwrite: Annotated[
+        bool,
+        typer.Option("--overwrite", help="With --once: also undo what was changed here in ACLs, quotas and groups."),
+    ] = False,
     again: Annotated[
         list[str] | None,
         typer.Option(metavar="TOPIC", help="Delete this copy first, and make a new one. Can be repeated."),
@@ -145,8 +150,11 @@ def copy(
     they are promoted. After an interruption, run it again.
     """
     from ..migration.copier import Copier, Progress
-    from ..migration.overview import schema_warning
 
+    if overwrite:
+        if not once:
+            fail("--overwrite needs --once", code=2)
+        confirm("Replace the ACLs, quotas and groups with those of the source", bootstrap_servers, yes=yes)
     if again:
         confirm(f"Delete the copies of {', '.join(again)}", bootstrap_servers, yes=yes)
     with _migration(context) as migration, progress_bar("looking at the source") as show:
@@ -154,9 +162,7 @@ def copy(
         def on_progress(now: Progress) -> None:
             show(now.copied / max(1, now.total), f"{now.partitions_caught_up} of {now.partitions} partitions caught up")
 
-        for warning in schema_warning(migration):
-            _say_aside(warning)
-        copier = Copier(migration, _say_aside, on_progress)
+        copier = Copier(migration, _say_aside, on_progress, overwrites=overwrite)
         with suppress(*([] if once else [KeyboardInterrupt])):
             copier.run(once=once, again=again or ())
     last = copier.progress
@@ -175,23 +181,26 @@ def status(
     from_config: FromConfig = None,
     topics: Topics = None,
     excluded: Excluded = None,
+    max_lag: Annotated[
+        int, typer.Option(min=0, metavar="SECONDS", help="Fail if a copy is further behind than this.")
+    ] = LAG_MS_MAX // 1000,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
     """Show how far each topic is copied.
 
-    Without a source, it shows what the copier has last noted. The exit code is 1 if something is not being copied, or
-    if the source has got records after a promotion.
+    Without a source, it shows what the copier has last noted. The exit code is 1 if something is not being copied or
+    is too far behind, or if the source has got records after a promotion.
     """
     from ..migration import overview
     from ..migration.survey import Selection
 
     if source or from_config:
         with _migration(context) as migration:
-            statuses = overview.status(migration)
+            statuses = overview.status(migration, 1000 * max_lag)
     else:
         with _target(bootstrap_servers) as target:
-            statuses = overview.status_without_source(target, Selection(topics or (), excluded or ()))
+            statuses = overview.status_without_source(target, Selection(topics or (), excluded or ()), 1000 * max_lag)
     if as_json:
         print_json([asdict(topic) for topic in statuses])
     elif statuses:
@@ -202,6 +211,8 @@ def status(
             rows.append([topic.name, topic.state, topic.lag, ago, topic.lost or None, groups or None])
         columns = ("topic", "state", "lag", "caught up", "deleted before copied", "groups that wait")
         print_table(*without_empty_columns(columns, rows, columns[3:]))
+        for warnings in sorted({topic.copier_warnings for topic in statuses} - {""}):
+            say(warnings)
     if not statuses:
         fail("there are no copies. To make some, run: klamm migrate copy --from HOST:PORT")
     of_topics = [f"{topic.name}: {topic.problem}" for topic in statuses if topic.problem]
@@ -232,6 +243,8 @@ def verify(
         report = verification.verify(migration, lambda done, total: show(done / max(1, total), "comparing records"))
     if as_json:
         print_json(asdict(report))
+    for warning in report.warnings:
+        _say_aside(warning)
     _fail_for("the copies differ from the source:", [*report.differences, *report.changes])
     if not as_json:
         topics_text = f"{count_of(report.topics, 'topic')} with {count_of(report.partitions, 'partition')}"

@@ -8,24 +8,21 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
-from ..proto.access_control import AccessControlEntry
+from ..client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic, OffsetAndMetadata
+from ..proto.copy_notes import NOTES, Note
 from ..proto.errors import KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
-from ..schemas.importing import Imported, copy_registry
-from ..schemas.registry_client import RegistryError
-from .groups import GroupCopy, copy_group_settings
 from .partition_copy import REFRESH_S, PartitionCopy
-from .rights import copy_acls, missing_quotas
 from .source import PATIENCE_S, RETRY_S
-from .survey import Migration, Pair, survey
-from .target import NOTES, PROMOTIONS, Note, now_ms
+from .survey import Migration, Pair, foreign_copies, survey
+from .target import PROMOTIONS, now_ms
+from .upkeep import Reports, Upkeep
 
 _APPENDS_MAX: Final = 16
 _FETCHES_MAX: Final = 32
@@ -50,13 +47,19 @@ class Copier:
     """Copies the chosen topics, with their groups, rights and schemas.
 
     `problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups".
+    With `overwrites`, the source's rights, groups and settings of groups replace those that were changed on Klamm.
     """
 
     def __init__(
-        self, migration: Migration, on_event: Callable[[str], None], on_progress: Callable[[Progress], None]
+        self,
+        migration: Migration,
+        on_event: Callable[[str], None],
+        on_progress: Callable[[Progress], None],
+        *,
+        overwrites: bool = False,
     ) -> None:
-        self._warnings: set[str] = set()
-        self.problems: dict[str, str] = {}
+        self._reports = Reports(on_event)
+        self.problems = self._reports.problems
         self.progress = Progress()
         self._migration = migration
         self._on_event = on_event
@@ -64,9 +67,9 @@ class Copier:
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._topic_problems: dict[str, str] = {}
         self._promoted: dict[TopicPartition, int] = {}
-        self._groups = GroupCopy(migration)
-        self._acls: set[AccessControlEntry] = set()
-        self._schemas: Imported | None = None
+        self._upkeep = Upkeep(migration, self._reports, overwrites=overwrites)
+        self._upkeep_at = 0.0
+        self._is_upkeep_due = False
         self._threads = ThreadPoolExecutor(_FETCHES_MAX + 2)
         self._append_threads = ThreadPoolExecutor(_APPENDS_MAX)
         self._fetches: dict[int, _RunningFetch] = {}  # by broker
@@ -83,15 +86,11 @@ class Copier:
         :raises KafkaError: it cannot begin. Later errors are retried, and are in `problems`
         :raises RegistryError: the schemas cannot be copied at the start
         """
+        self._begin(again)
         try:
-            self._begin(again)
             while not once:
                 self._step(once=False)
-            for _ in range(2):  # the second round gets the records that the groups' offsets have waited for
-                self._caught_up_since_ms = now_ms()
-                while self._step(once=True):
-                    pass
-                self._keep_up()
+            self._finish()
         finally:
             self._threads.shutdown(wait=False, cancel_futures=True)
             self._append_threads.shutdown(wait=False)
@@ -106,23 +105,49 @@ class Copier:
             pair = pairs.get(name)
             if pair is None or pair.source is None or (pair.target is not None and not pair.target.copy_of):
                 raise KafkaConfigurationError(f"--again {name}: that is no copy of a chosen topic; nothing was deleted")
-        # No record arrives before its ACLs and its schema.
-        self._acls = copy_acls(migration, set())
-        self._report("schemas", self._copy_schemas())
-        self._attempt("quotas", lambda: migration.target.admin.alter_client_quotas(missing_quotas(migration)))
+        if foreign := sorted(set(foreign_copies(list(pairs.values()), migration.source.cluster_id)) - set(again)):
+            raise KafkaConfigurationError(
+                f"these are copies of another cluster than the source, so nothing was changed: {', '.join(foreign)}. "
+                "Promote them with --force, delete them, or leave them out with --exclude"
+            )
+        self._upkeep.begin()
         if doomed := [name for name in again if pairs[name].target is not None]:
             migration.target.admin.delete_topics(doomed)
+
+    def _finish(self) -> None:
+        """Copies the records that the source has now, takes a cut, and copies the records that it waits for."""
+        self._catch_up()
+        self._upkeep.refresh(self._copies)
+        self._refresh_at = 0.0  # the cut may have new topics
+        self._catch_up()
+        deadline = time.monotonic() + REFRESH_S
+        while True:
+            self._upkeep.apply_cut(self._copies, self._topic_problems)
+            if not self._upkeep.cuts.is_waiting:
+                return
+            if time.monotonic() > deadline:
+                break
+            time.sleep(RETRY_S)
+            self._catch_up()
+        self._reports.report("groups", "they wait for records, or for a transaction that this user may not describe")
+
+    def _catch_up(self) -> None:
+        self._caught_up_since_ms = now_ms()
+        while self._step(once=True):
+            pass
 
     def _step(self, *, once: bool) -> bool:
         """Starts what is due, and waits a little. Returns False if `once` is set and nothing is left to do."""
         if time.monotonic() >= self._refresh_at:
             self._start(self._write_notes)
-            self._attempt("topics", self._refresh)
+            self._reports.attempt("topics", self._refresh)
             self._refresh_at = 0.0 if self._has_changed_topics else time.monotonic() + REFRESH_S
-            if not once and not self._has_changed_topics:
-                self._start(self._keep_up)
+            self._is_upkeep_due = not self._has_changed_topics
 
         now = time.monotonic()
+        if not once and now >= self._upkeep_at:
+            self._upkeep_at = now + RETRY_S
+            self._start(self._keep_up)
         self._collect_fetches()
         wanted = self._copies_to_continue()
         if once:
@@ -161,6 +186,7 @@ class Copier:
         for broker_id, copies in by_leader.items():
             if broker_id not in self._fetches:
                 random.shuffle(copies)  # a response has room only for the first ones
+                copies.sort(key=lambda copy: copy.name.topic != SCHEMAS_TOPIC)
                 future = self._threads.submit(self._fetch, broker_id, copies)
                 self._fetches[broker_id] = _RunningFetch(future, copies)
 
@@ -183,7 +209,7 @@ class Copier:
         stopped |= self._topic_problems
         failing = {copy.name.topic: copy.note.error for copy in copies if copy.has_failed_for(REFRESH_S)}
         for topic in {copy.name.topic for copy in copies} | stopped.keys():
-            self._report(f"topic {topic}", stopped.get(topic) or failing.get(topic, ""))
+            self._reports.report(f"topic {topic}", stopped.get(topic) or failing.get(topic, ""))
 
         wanted = [copy for copy in copies if copy.name.topic not in stopped]
         self._report_progress(wanted)
@@ -220,6 +246,9 @@ class Copier:
                 self.problems.pop(f"topic {topic}", None)
         self._copies = copies
         self._topic_problems = problems
+        if problems:
+            wait([self._background[self._write_notes]])  # or older notes could replace these
+            self._note_topic_problems(problems)
 
     def _copies_of(self, pairs: list[Pair]) -> dict[TopicPartition, PartitionCopy]:
         """Returns a copy for each partition of these topics. Those that are already running are kept."""
@@ -257,13 +286,10 @@ class Copier:
     # --- in the background -----------------------------------------------------------------------------------
 
     def _keep_up(self) -> None:
-        """Brings ACLs, schemas and groups up to date."""
-        migration = self._migration
-        ends = {name: copy.end for name, copy in self._copies.items() if not copy.note.stopped}
-        self._attempt("ACLs", self._follow_acls)
-        self._attempt("schemas", self._copy_schemas)
-        self._attempt("settings of groups", lambda: copy_group_settings(migration, self._warn_once))
-        self._attempt("groups", lambda: self._groups.copy(ends))
+        if self._is_upkeep_due:
+            self._is_upkeep_due = False
+            self._upkeep.refresh(self._copies)
+        self._upkeep.apply_cut(self._copies, self._topic_problems)
 
     def _start(self, work: Callable[[], None]) -> None:
         """Starts work in the background, unless the same work is still running."""
@@ -273,15 +299,6 @@ class Copier:
             last.result()
         self._background[work] = self._threads.submit(work)
 
-    def _copy_schemas(self) -> str:
-        if self._migration.registries is None:
-            return ""
-        self._schemas = copy_registry(*self._migration.registries, since=self._schemas)
-        return "; ".join(self._schemas.conflicts)
-
-    def _follow_acls(self) -> None:
-        self._acls = copy_acls(self._migration, self._acls)
-
     def _write_notes(self, *, is_running: bool = True) -> None:
         """Stores the note of each partition, and renews those of promotions, which would otherwise expire."""
         copies = self._copies
@@ -289,6 +306,7 @@ class Copier:
         problems = dict(self.problems)  # other threads change them
         with_own_note = {f"topic {name.topic}" for name in copies}
         others = "; ".join(f"{what}: {problem}" for what, problem in problems.items() if what not in with_own_note)
+        warnings = " ".join(warning for listed in list(self._reports.warnings.values()) for warning in listed)
 
         notes = {}
         for name, copy in copies.items():
@@ -297,27 +315,19 @@ class Copier:
                 copier_ms=now_ms() if is_running else 0,
                 error=copy.note.error if copy.has_failed_for(REFRESH_S) else "",
                 copier_problems=others if name.partition == 0 else "",
+                copier_warnings=warnings if name.partition == 0 else "",
             )
-            notes[name] = note.at(copy.end)
-        self._attempt("notes", lambda: target.commit(NOTES, notes))
+            notes[name] = OffsetAndMetadata(copy.end, note.encode())
+        self._reports.attempt("notes", lambda: target.commit(NOTES, notes))
         with suppress(KafkaError):  # the topic was deleted
             target.commit(PROMOTIONS, self._promoted)
 
-    def _attempt(self, what: str, work: Callable[[], str | None]) -> None:
-        """Does the work, and reports the problem that it returns or raises."""
-        try:
-            self._report(what, work() or "")
-        except (KafkaError, RegistryError) as error:
-            self._report(what, str(error))
-
-    def _warn_once(self, warning: str) -> None:
-        if warning not in self._warnings:
-            self._warnings.add(warning)
-            self._on_event(warning)
-
-    def _report(self, what: str, problem: str) -> None:
-        if problem and problem != self.problems.get(what):
-            self.problems[what] = problem
-            self._on_event(f"Problem with {what}: {problem}")
-        elif not problem and self.problems.pop(what, ""):
-            self._on_event(f"No more problems with {what}.")
+    def _note_topic_problems(self, problems: Mapping[str, str]) -> None:
+        """Adds these problems to the notes of their copies, for the commands that cannot ask the source."""
+        target = self._migration.target
+        notes = {}
+        for name, commit in target.admin.list_consumer_group_offsets(NOTES).items():
+            if name.topic in problems:
+                note = replace(Note.decode(commit.metadata), topic_problem=problems[name.topic], copier_ms=0)
+                notes[name] = OffsetAndMetadata(commit.offset, note.encode())
+        target.commit(NOTES, notes)

@@ -1,23 +1,34 @@
-"""Copies the offsets of consumer groups and share groups, and the settings of groups.
+"""Copies the offsets of consumer groups and share groups.
 
-An offset only moves forward, because the group may already run on Klamm. It never passes the end of the copy: there it
-would be out of range, and a smaller one would make the group read records twice. So it waits for the records.
+An offset moves forward only with a cut (`cuts.py`). It moves back or is deleted as soon as the source's is, because
+that only repeats records. An offset that somebody has committed on Klamm never moves back.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import NamedTuple
 
-from ..client.queue_settings import TOPICS, safe_to_copy, unknown_author_warning
-from ..client.structs import ConfigResource, ConfigResourceType, OffsetAndMetadata
-from ..cluster.group_settings import AUTHOR_KEYS, queue_topics
-from ..proto.errors import KafkaError, NonEmptyGroupError
+from ..client.structs import OffsetAndMetadata
+from ..proto.copy_notes import NOTES
+from ..proto.errors import GroupSubscribedToTopicError, KafkaError, NonEmptyGroupError
 from ..proto.identifiers import TopicPartition
+from .ledger import Ledger
 from .source import SourceGroup
 from .survey import Migration
-from .target import NOTES, PROMOTIONS
+from .target import Group
 
-_Offsets = dict[TopicPartition, OffsetAndMetadata]
+_Offsets = Mapping[TopicPartition, OffsetAndMetadata]
+GroupOffsets = dict[Group, _Offsets]
+
+
+class Reading(NamedTuple):
+    """The offsets of all groups on both sides."""
+
+    theirs: GroupOffsets
+    ours: Mapping[Group, Mapping[TopicPartition, int]]
 
 
 def source_groups(migration: Migration, topics: Collection[str], *, final: bool = False) -> list[SourceGroup]:
@@ -26,106 +37,116 @@ def source_groups(migration: Migration, topics: Collection[str], *, final: bool 
         return []
     source = migration.source
     groups = source.patiently(lambda: source.groups(topics, final=final))
-    ordinary = [group for group in groups if group.name not in (NOTES, PROMOTIONS)]
+    ordinary = [group for group in groups if not group.name.startswith(NOTES)]
     return sorted(ordinary, key=lambda group: group.name)
 
 
-def behind(group: SourceGroup, ours: Mapping[TopicPartition, int]) -> _Offsets:
+def behind(offsets: _Offsets, ours: Mapping[TopicPartition, int]) -> _Offsets:
     """Returns the offsets of a group that Klamm has not reached. Pure."""
-    return {partition: theirs for partition, theirs in group.offsets.items() if ours.get(partition, -1) < theirs.offset}
+    return {partition: theirs for partition, theirs in offsets.items() if ours.get(partition, -1) < theirs.offset}
 
 
 class GroupCopy:
-    """Keeps the offsets of groups on Klamm up to date with those at the source."""
+    """Keeps the offsets of groups on Klamm equal to those at the source.
 
-    def __init__(self, migration: Migration) -> None:
+    `refusals` has Klamm's errors by group, and `warnings` names the groups that are further on Klamm.
+    """
+
+    def __init__(self, migration: Migration, ledger: Ledger) -> None:
+        self.refusals: dict[Group, str] = {}
+        self.warnings: list[str] = []
         self._migration = migration
-        # A busy group is always ahead of a copy that lags, so each offset is kept until the records have arrived.
-        self._waiting: dict[str, _Offsets] = {}  # by group
+        self._ledger = ledger
 
-    def copy(self, ends: Mapping[TopicPartition, int]) -> str:
-        """Copies the offsets whose records have arrived. Returns what Klamm has refused, or "".
+    def read(self, partitions: Collection[TopicPartition]) -> Reading:
+        """Reads Klamm's groups, and then the source's, which therefore are lower only if they have gone back."""
+        topics = {partition.topic for partition in partitions}
+        ours = self._migration.target.group_offsets()
+        theirs = self._read_source(topics)
+        if any(name in partitions for group in ours.keys() - theirs.keys() for name in ours[group]):
+            theirs |= self._read_source(topics)  # a list can miss a group whose coordinator is moving
+        return Reading(theirs, ours)
 
-        :param ends: the end offset of each partition's copy
-        """
-        waited = self._waiting
-        self._waiting = {}
-        refusals = []
-        for group in source_groups(self._migration, {partition.topic for partition in ends}):
-            due = self._due_offsets(group, ends, waited.get(group.name, {}))
-            if not due:
-                continue
-            try:
-                self._store(group, due)
-            except NonEmptyGroupError:  # it already runs on Klamm. A promotion checks that it is not behind
-                continue
-            except KafkaError as error:
-                refusals.append(f"{group.name}: {error}")
-        return "; ".join(refusals)
+    def take_back(self, reading: Reading, partitions: Collection[TopicPartition]) -> GroupOffsets:
+        """Rewinds and deletes offsets in these partitions as the source has. Returns those that must move forward."""
+        lowered = self._lowered(reading, partitions)
+        for group, names in lowered.items():
+            theirs = reading.theirs.get(group, {})
+            with self._noting_refusal(group):
+                self._store(group, {name: theirs[name] for name in names if name in theirs})
+                self._delete(group, names - theirs.keys(), reading.ours[group].keys())
 
-    def _due_offsets(self, group: SourceGroup, ends: Mapping[TopicPartition, int], waited: _Offsets) -> _Offsets:
-        """Returns the offsets of a group that can be stored now, and remembers those that must wait.
+        forward = {group: behind(offsets, reading.ours.get(group, {})) for group, offsets in reading.theirs.items()}
+        forward = {group: offsets for group, offsets in forward.items() if offsets}
+        self.refusals = {group: text for group, text in self.refusals.items() if group in lowered or group in forward}
+        return forward
 
-        :param waited: the offsets that had to wait in the previous call
-        """
-        ours = self._migration.target.offsets_of(group.name, is_share_group=group.is_share_group)
-        due = {}
-        waiting = {}
-        for partition, newest in behind(group, ours).items():
-            end = ends.get(partition, -1)
-            older = min(waited.get(partition, newest), newest)  # the group may have gone back at the source
-            if newest.offset <= end:
-                due[partition] = newest
-            elif older.offset <= end:
-                waiting[partition] = newest
-                if older.offset > ours.get(partition, -1):
-                    due[partition] = older
-            else:
-                waiting[partition] = older
-        self._waiting[group.name] = waiting
-        return due
+    def advance(self, offsets: GroupOffsets, ends: Mapping[TopicPartition, int]) -> None:
+        """Moves groups forward, but not beyond the `ends` of the copies, where they would be out of range."""
+        for group, theirs in offsets.items():
+            with self._noting_refusal(group):
+                ours = self._migration.target.offsets_of(group.name, is_share_group=group.is_share_group)
+                due = behind(theirs, ours)
+                self._store(group, {name: due[name] for name in due if due[name].offset <= ends.get(name, -1)})
 
-    def _store(self, group: SourceGroup, offsets: _Offsets) -> None:
+    def _read_source(self, topics: Collection[str]) -> GroupOffsets:
+        groups = source_groups(self._migration, topics)
+        return {Group(group.name, group.is_share_group): group.offsets for group in groups}
+
+    def _lowered(self, reading: Reading, partitions: Collection[TopicPartition]) -> dict[Group, set[TopicPartition]]:
+        """Returns the partitions in which a group has a copied offset, and the source a lower one or none."""
+        theirs: defaultdict[TopicPartition, dict[Group, int]] = defaultdict(dict)
+        for group, commits in reading.theirs.items():
+            for name, commit in commits.items():
+                theirs[name][group] = commit.offset
+        ours: defaultdict[TopicPartition, dict[Group, int]] = defaultdict(dict)
+        for group, offsets in reading.ours.items():
+            for name, offset in offsets.items():
+                ours[name][group] = offset
+
+        lowered = defaultdict(set)
+        further = set()
+        for name in partitions:
+            differences = self._ledger.compare(name, theirs[name], ours[name])
+            higher = [group for group, offset in ours[name].items() if offset > theirs[name].get(group, -1)]
+            for group in higher:
+                if group in differences.changes:
+                    lowered[group].add(name)
+                elif group in differences.kept:
+                    further.add(group.name)
+        self.warnings = [f"The group {name} stays further on Klamm than at the source." for name in sorted(further)]
+        return lowered
+
+    def _store(self, group: Group, offsets: _Offsets) -> None:
+        if not offsets:
+            return
+        for name, commit in offsets.items():  # first, because a request that fails may still have stored them
+            self._ledger.record(name, {group: commit.offset}, before={})
         admin = self._migration.target.admin
         if group.is_share_group:
-            start_offsets = {partition: start.offset for partition, start in offsets.items()}
-            admin.alter_share_group_offsets(group.name, start_offsets)
+            admin.alter_share_group_offsets(group.name, {name: start.offset for name, start in offsets.items()})
         else:
             admin.alter_consumer_group_offsets(group.name, offsets)
 
+    def _delete(self, group: Group, deleted: set[TopicPartition], committed: Collection[TopicPartition]) -> None:
+        """Deletes some of the `committed` offsets, or the whole group if nothing else is left of it."""
+        if not deleted:
+            return
+        target = self._migration.target
+        remaining = {name.topic for name in committed if name not in deleted}
+        if not remaining and group.name not in target.configured_groups():
+            target.admin.delete_consumer_groups([group.name])
+        elif not group.is_share_group:
+            target.admin.delete_consumer_group_offsets(group.name, deleted)
+        elif topics := {name.topic for name in deleted} - remaining:
+            target.admin.delete_share_group_offsets(group.name, topics)
 
-def group_settings(migration: Migration) -> dict[str, dict[str, str]]:
-    """Returns the settings of the source's groups, without their authors."""
-    by_group = migration.source.patiently(migration.source.group_settings)
-    return {
-        group: {key: value for key, value in settings.items() if key not in AUTHOR_KEYS.values()}
-        for group, settings in by_group.items()
-    }
-
-
-def copy_group_settings(migration: Migration, warn: Callable[[str], object]) -> str:
-    """Copies the settings of the groups that have none on Klamm, with their authors.
-
-    The other groups get only the topics that were added to their queues. Returns what Klamm has refused, or "".
-    """
-    theirs = migration.source.patiently(migration.source.group_settings)
-    if not theirs:
-        return ""
-    admin = migration.target.admin
-    configured = {resource.name for resource in admin.list_config_resources([ConfigResourceType.GROUP])}
-    missing = {group: settings for group, settings in theirs.items() if group not in configured}
-    queues = [group for group, settings in theirs.items() if group in configured and settings.get(TOPICS)]
-    for group, ours in migration.target.settings(ConfigResourceType.GROUP, queues).items():
-        our_topics = set(queue_topics(group, ours[TOPICS])) if ours.get(TOPICS) else set()
-        if our_topics < set(queue_topics(group, theirs[group][TOPICS])):
-            missing[group] = {key: theirs[group][key] for key in (TOPICS, AUTHOR_KEYS[TOPICS]) if key in theirs[group]}
-
-    refusals = []
-    for group in sorted(missing):
+    @contextmanager
+    def _noting_refusal(self, group: Group) -> Iterator[None]:
+        self.refusals.pop(group, None)
         try:
-            admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, group, safe_to_copy(missing[group]))])
-            if warning := unknown_author_warning(group, missing[group]):
-                warn(warning)
+            yield
+        except (NonEmptyGroupError, GroupSubscribedToTopicError):
+            pass  # it already runs on Klamm. A promotion checks that it is not behind
         except KafkaError as error:
-            refusals.append(str(error))
-    return "; ".join(refusals)
+            self.refusals[group] = f"{group.name}: {error}"

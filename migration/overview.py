@@ -4,28 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
 
 from ..client.operations.units import size_text
-from ..client.structs import LATEST, SCHEMAS_TOPIC, NewTopic
+from ..client.structs import LATEST, NewTopic
 from ..cluster.topic_config import TopicConfig
 from ..proto.copies import COPY_OF, TOPIC_IDS
+from ..proto.copy_notes import LAG_MS_MAX, NO_COPIER, Note, lag_ms, state_and_problem
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
 from .groups import behind
 from .history_size import history_sizes
-from .partition_copy import REFRESH_S
 from .rights import acls_of, missing_quotas
 from .source import Bounds, Source
-from .survey import Migration, Pair, Selection, left_out_settings
-from .target import Note, Target, now_ms
+from .survey import Migration, Pair, Selection, left_out_settings, schema_problem
+from .target import Target, now_ms
 from .tiering import bytes_on_disk, why_not_tiered
 from .verification import schemas_to_copy, snapshot
 
 _Sizes = Mapping[TopicPartition, int]
 _Ends = Mapping[TopicPartition, int]
-_CAUGHT_UP_MS: Final = 1000 * REFRESH_S
-_NO_COPIER: Final = "nothing copies it. Run `klamm migrate copy`, or look at its output"
 
 
 @dataclass(slots=True)
@@ -68,8 +65,10 @@ def plan(migration: Migration) -> Plan:
 
     schemas = schemas_to_copy(migration)
     planned.schema_versions = len(schemas.added)
-    planned.warnings += [*schemas.notes, *schema_warning(migration)]
+    planned.warnings += schemas.notes
     planned.problems += schemas.conflicts
+    if problem := schema_problem(migration):
+        planned.problems.append(problem)
 
     try:
         _plan_rights(migration, planned)
@@ -165,19 +164,11 @@ def _plan_rights(migration: Migration, planned: Plan) -> None:
         planned.users_without_password = sorted(users - known)
 
 
-def schema_warning(migration: Migration) -> list[str]:
-    """Returns a sentence if the source has a registry that is not copied."""
-    source = migration.source
-    if migration.registries is None and source.patiently(lambda: source.topics(lambda name: name == SCHEMAS_TOPIC)):
-        return [f"The topic {SCHEMAS_TOPIC} is not copied. To copy the schemas, use --from-registry."]
-    return []
-
-
 @dataclass(slots=True)
 class TopicStatus:
     """The state of one topic's copy.
 
-    `state` is "not copied", "copying", "caught up", "no copier", "failing", "stopped" or "promoted".
+    `state` is "not copied", "copying", "caught up", "behind", "no copier", "failing", "stopped" or "promoted".
     `lag_s` is the time since the copy last had all records. `problem` is set if somebody must act.
     """
 
@@ -189,32 +180,33 @@ class TopicStatus:
     waiting_groups: Sequence[str] = ()
     problem: str = ""
     copier_problems: str = ""  # of the copier that last had this topic, for example with groups or schemas
+    copier_warnings: str = ""  # about what that copier does not follow
 
 
-def status(migration: Migration) -> list[TopicStatus]:
+def status(migration: Migration, lag_ms_max: int = LAG_MS_MAX) -> list[TopicStatus]:
     """Compares the copies with the source as it is now."""
     target = migration.target
     now = snapshot(migration)
-    statuses = _statuses(target, now.pairs, now.bounds)
+    statuses = _statuses(target, now.pairs, now.bounds, lag_ms_max)
 
     waiting_groups: dict[str, set[str]] = {}  # by topic
     for group in now.groups:
         ours = target.offsets_of(group.name, is_share_group=group.is_share_group)
-        for partition in behind(group, ours):
+        for partition in behind(group.offsets, ours):
             waiting_groups.setdefault(partition.topic, set()).add(group.name)
     for topic in statuses:
         topic.waiting_groups = sorted(waiting_groups.get(topic.name, ()))
     return statuses
 
 
-def status_without_source(target: Target, chosen: Selection) -> list[TopicStatus]:
+def status_without_source(target: Target, chosen: Selection, lag_ms_max: int = LAG_MS_MAX) -> list[TopicStatus]:
     """Reports what the copier has last noted."""
     pairs = [Pair(name, source=None, target=topic) for name, topic in chosen.copies_in(target).items()]
-    return _statuses(target, pairs, source_bounds={})
+    return _statuses(target, pairs, source_bounds={}, lag_ms_max=lag_ms_max)
 
 
 def _statuses(
-    target: Target, pairs: Sequence[Pair], source_bounds: Mapping[TopicPartition, Bounds]
+    target: Target, pairs: Sequence[Pair], source_bounds: Mapping[TopicPartition, Bounds], lag_ms_max: int
 ) -> list[TopicStatus]:
     """Returns the status of each topic. The source's ends come from `source_bounds`, or else from the notes."""
     notes = target.notes()
@@ -222,15 +214,17 @@ def _statuses(
     ends = target.offsets(partitions, LATEST)
     source_ends = {partition: note.source_end for partition, note in notes.items()}
     source_ends |= {partition: bounds.end for partition, bounds in source_bounds.items()}
-    return [_status_of(pair, notes, source_ends, ends) for pair in pairs]
+    return [_status_of(pair, notes, source_ends, ends, lag_ms_max) for pair in pairs]
 
 
-def _status_of(pair: Pair, all_notes: Mapping[TopicPartition, Note], source_ends: _Ends, ends: _Ends) -> TopicStatus:
+def _status_of(
+    pair: Pair, all_notes: Mapping[TopicPartition, Note], source_ends: _Ends, ends: _Ends, lag_ms_max: int
+) -> TopicStatus:
     topic = pair.target
     if topic is None:
         if pair.problem:
             return TopicStatus(pair.name, "stopped", problem=pair.problem)
-        return TopicStatus(pair.name, "not copied", problem=_NO_COPIER)
+        return TopicStatus(pair.name, "not copied", problem=NO_COPIER)
 
     notes = [all_notes.get(partition, Note()) for partition in topic.partitions]
     reached = topic.promoted_at if topic.is_promoted else ends
@@ -240,31 +234,16 @@ def _status_of(pair: Pair, all_notes: Mapping[TopicPartition, Note], source_ends
         problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?" if lag else ""
         return TopicStatus(pair.name, "promoted", lag, lost=lost, problem=problem)
 
-    state, problem = _state_and_problem(pair, notes)
-    caught_up_ms = min(note.caught_up_ms for note in notes)
+    now = now_ms()
+    state, problem = ("stopped", pair.problem) if pair.problem else state_and_problem(notes, now, lag_ms_max)
+    behind_ms = lag_ms(notes, now)
     return TopicStatus(
         name=pair.name,
         state=state,
         lag=lag,
-        lag_s=max(0, now_ms() - caught_up_ms) / 1000 if caught_up_ms else None,
+        lag_s=None if behind_ms is None else behind_ms / 1000,
         lost=lost,
         problem=problem,
-        copier_problems=notes[0].copier_problems if notes[0].has_copier else "",
+        copier_problems=notes[0].copier_problems if notes[0].has_copier(now) else "",
+        copier_warnings=notes[0].copier_warnings,
     )
-
-
-def _state_and_problem(pair: Pair, notes: Sequence[Note]) -> tuple[str, str]:
-    """Judges a copy that is not promoted by the notes of its partitions. The worst state wins."""
-    if pair.problem:
-        return "stopped", pair.problem
-    for note in notes:
-        if note.stopped:
-            return "stopped", note.stopped
-    for note in notes:
-        if note.error:
-            return "failing", note.error
-    if not all(note.has_copier for note in notes):
-        return "no copier", _NO_COPIER
-    if all(note.copier_ms - note.caught_up_ms < _CAUGHT_UP_MS for note in notes):
-        return "caught up", ""
-    return "copying", ""

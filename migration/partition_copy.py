@@ -2,23 +2,27 @@
 
 The copy itself says where to resume. After each start and each failure, the copier asks for its end, fetches the last
 copied batch again and compares it. From then on, the leader epochs of the source reveal a truncation (KIP-320).
+Nothing is deleted here: the start of the copy moves with the cuts (`cuts.py`).
 """
 
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from ..client.structs import EARLIEST
+from ..proto.copy_notes import Note
+from ..proto.delays import BINDING
 from ..proto.errors import KafkaError, OffsetNotAvailableError, OffsetOutOfRangeError, UnsupportedForMessageFormatError
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.batch import MAGIC_V2, RecordBatchHeader, batches
 from .comparison import difference, is_same_batch
 from .source import RETRY_S, Fetched, Position
 from .survey import Migration, Pair, start_over
-from .target import Note, now_ms
+from .target import now_ms
 
 REFRESH_S: Final = 10.0
 """How often the copier looks at topics, settings and groups, and tries again what was refused."""
@@ -42,10 +46,14 @@ class PartitionCopy:
         assert pair.source is not None and pair.target is not None
         self.name: Final = name
         self.note: Final = note
+        note.began_ms = note.began_ms or now_ms()
+        note.topic_problem = ""
         self.target_id: Final = pair.target.info.topic_id
         self.settings = pair.source.settings
         self.start = 0  # of the copy
         self.end = 0  # of the copy, as far as it is known to be committed
+        self.reached = 0  # each offset below it is in the copy, or was added to `skips`
+        self.skips: Final[deque[range]] = deque()  # offsets that the source may have deleted before they were copied
         self.copied = 0  # offsets
         self.retry_at = 0.0
         self.failing_since: float | None = None  # minus infinity if a retry will not help
@@ -61,6 +69,10 @@ class PartitionCopy:
     def has_failed_for(self, seconds: float) -> bool:
         """Returns True if all attempts have failed for this long, or if a retry will not help."""
         return self.failing_since is not None and time.monotonic() - self.failing_since > seconds
+
+    def take_skips(self) -> list[range]:
+        """Empties `skips`, and returns what it had. Another thread may call this."""
+        return [self.skips.popleft() for _ in range(len(self.skips))]
 
     def position(self) -> Position | None:
         """Returns where to fetch, or None after a failure."""
@@ -134,14 +146,17 @@ class PartitionCopy:
                 self._check_last(new_batches.pop(0).header)
             self._is_checked = True
 
+        if (start := max(source.start, self._source_start)) > self.reached:
+            self.skips.append(range(self.reached, start))
+
         must_jump_to_end = self.end < source.end and self._source_start == source.end
         if new_batches or must_jump_to_end:
             is_appended = self._append(data, new_batches)
             if not is_appended:
                 return
 
-        if self.start < source.start <= self.end:
-            self.start = self._migration.target.admin.delete_records({self.name: source.start})[self.name]
+        if self._is_checked:
+            self.reached = self.end
         if self._is_checked and self.end >= source.end:
             self._check_deletions(source.stable)
             self.note.caught_up_ms = asked_ms
@@ -168,13 +183,15 @@ class PartitionCopy:
 
         self._has_resumed = False  # until the outcome is known
         admin = self._migration.target.admin
-        self.end = admin.append_copy(self.name, self.target_id, old_end, records, start_offset=start)
+        self.end = admin.append_copy(
+            self.name, self.target_id, old_end, records, start_offset=start, keep_records=old_end > 0
+        )
         self._has_resumed = self.end == end
 
         if self._has_resumed and self._source_start > old_end:
-            if start > old_end:
+            if not old_end:  # what was deleted before the copy began does not count as lost
                 self.start = start
-            if old_end:  # what was deleted before the copy began does not count as lost
+            elif not self.settings.get(BINDING):  # delayed records have only moved on
                 self.note.lost += self._source_start - old_end
         self.copied += max(0, self.end - start)
         return self._has_resumed

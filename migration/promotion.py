@@ -7,8 +7,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ..client.operations.partitions import gaps_by_partition
+from ..client.operations.wording import time_span
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from ..proto.copies import COPY_OF
+from ..proto.copy_notes import LAG_MS_MAX, Note, lag_ms
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError
 from ..proto.offset_gaps import offsets_between
@@ -38,7 +40,7 @@ def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None
     first = snapshot(migration)
     waiting = [pair.name for pair in first.pairs if not pair.is_promoted]
     if waiting:
-        rest = replace(migration, topics=Selection(waiting))
+        rest = replace(migration, topics=Selection(waiting, migration.topics.excluded))
         _refuse(_reasons_to_wait(first, first))
 
         copier = Copier(rest, on_event, on_progress=lambda _: None)
@@ -68,9 +70,7 @@ def promote_as_they_are(target: Target, chosen: Selection, *, leaves_gap: bool =
     changes = {name: _final_settings(name, topics) for name in copies}
 
     promotion = Promotion(promoted=sorted(copies), promoted_before=sorted(topics.keys() - copies.keys()))
-    for partition, note in target.notes().items():
-        if note.stopped and partition.topic in copies:
-            promotion.warnings.append(note.stopped)
+    promotion.warnings += dict.fromkeys(_noted_warnings(target, copies))
     for topic in copies.values():
         if warning := _expiring(target, topic):
             promotion.warnings.append(warning)
@@ -86,6 +86,23 @@ def promote_as_they_are(target: Target, chosen: Selection, *, leaves_gap: bool =
     # This comes last, because until now a running copier could have brought another transaction.
     promotion.warnings += _abort_copied_transactions(target, topics)
     return promotion
+
+
+def _noted_warnings(target: Target, copies: Mapping[str, TargetTopic]) -> Iterator[str]:
+    """Yields what the copier knew to be wrong with these copies."""
+    all_notes = target.notes()
+    for name, topic in copies.items():
+        notes = [all_notes.get(partition, Note()) for partition in topic.partitions]
+        behind_ms = lag_ms(notes, now_ms())
+        if reason := next(filter(None, (note.topic_problem or note.stopped for note in notes)), ""):
+            without_advice = reason.partition(". ")[0]
+            yield f"Check {name} before you use it, or delete it. Its copy had stopped: {without_advice}."
+        elif behind_ms is None:
+            yield f"The copy {name} is not known to have caught up with the source."
+        elif behind_ms > LAG_MS_MAX and not topic.is_for_delays:
+            yield f"{name} may lack the records of the last {time_span(behind_ms)}."
+        if notes[0].copier_problems:
+            yield f"The copier had problems with {notes[0].copier_problems}."
 
 
 def _abort_copied_transactions(target: Target, topics: Collection[str]) -> list[str]:

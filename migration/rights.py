@@ -1,14 +1,20 @@
-"""Copies ACLs and quotas. Passwords cannot be copied, because Kafka does not reveal them."""
+"""Follows ACLs and quotas. Passwords cannot be copied, because Kafka does not reveal them.
+
+After a promotion, operators lock the programs out of the source. That must not lock them out of Klamm too.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from ..client.admin.security import ClientQuota
-from ..proto.access_control import AccessControlEntry, AccessControlFilter
+from ..proto.access_control import AccessControlEntry, AccessControlFilter, PatternType, Permission, ResourceType
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, SecurityDisabledError
+from .ledger import Ledger
 from .survey import Migration
+
+_Entity = tuple[tuple[str, str | None], ...]
 
 
 class QuotaDifference(NamedTuple):
@@ -19,7 +25,7 @@ class QuotaDifference(NamedTuple):
 
 
 def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessControlEntry]]:
-    """Returns the ACLs of the source, and those of Klamm. Both are empty if the source has none.
+    """Returns the ACLs of the source, and those of Klamm. Both are empty if the source checks none.
 
     :raises KafkaConfigurationError: they cannot be copied, so that the records would not be protected as before
     """
@@ -28,28 +34,70 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
     try:
         theirs = migration.source.patiently(migration.source.acls)
     except SecurityDisabledError:
-        theirs = set()
+        return set(), set()
     except ClusterAuthorizationFailedError as error:
         raise KafkaConfigurationError(f"to read the ACLs, {error}. Grant that, or use --without-rights") from None
-    if not theirs:
-        return set(), set()
     try:
         return theirs, set(migration.target.admin.describe_acls())
     except SecurityDisabledError:
+        if not theirs:
+            return set(), set()
         raise KafkaConfigurationError(
             "the source has ACLs, but Klamm checks none, so everybody could read the copies. Set "
             "authorizer.class.name for all its nodes, or use --without-rights"
         ) from None
 
 
-def copy_acls(migration: Migration, before: Set[AccessControlEntry]) -> set[AccessControlEntry]:
-    """Follows what has changed since the source had the ACLs `before`, and returns those that it has now."""
+def follow_acls(migration: Migration, ledger: Ledger) -> list[str]:
+    """Creates and deletes ACLs as the source has, and returns warnings about those that it leaves alone."""
     theirs, ours = acls_of(migration)
+    before = dict.fromkeys(ours, True)
+    changes, kept = ledger.compare("ACLs", dict.fromkeys(theirs, True), before)
+    promoted = migration.target.promoted_topics() if changes else set()
+    frozen = {acl for acl in changes if is_frozen(acl, promoted, is_new=acl in theirs)}
+    followed = changes.keys() - frozen
+
     admin = migration.target.admin
-    admin.create_acls(theirs - ours - before)  # first, because a new one may deny what a revoked one did
-    if revoked := before - theirs:
+    admin.create_acls(followed & theirs)  # first, because a new one may deny what a revoked one did
+    if revoked := followed - theirs:
         admin.delete_acls(map(AccessControlFilter.exactly, revoked))
-    return theirs
+    ledger.record("ACLs", {acl: changes[acl] for acl in followed}, before)
+    warnings = [f"This ACL was deleted on Klamm, and is not copied again: {acl}." for acl in kept]
+    warnings += [f"This ACL has changed at the source, but not on Klamm after a promotion: {acl}." for acl in frozen]
+    return sorted(warnings)
+
+
+def is_frozen(acl: AccessControlEntry, promoted: Collection[str], *, is_new: bool) -> bool:
+    """Returns True if creating or deleting the ACL could affect the programs of promoted topics. Pure.
+
+    Nobody knows which groups and transactional ids those programs use, so such rights are only granted.
+    """
+    if acl.resource_type is ResourceType.TOPIC:
+        return any(AccessControlFilter(pattern_type=PatternType.MATCH, name=topic).matches(acl) for topic in promoted)
+    return bool(promoted) and not (is_new and acl.permission is Permission.ALLOW)
+
+
+def follow_quotas(migration: Migration, ledger: Ledger) -> list[str]:
+    """Sets and removes limits as the source has, and returns warnings about those that it leaves alone."""
+    if not migration.with_rights:
+        return []
+    admin = migration.target.admin
+    theirs = _limits(migration.source.patiently(migration.source.quotas))
+    ours = _limits(admin.describe_client_quotas())
+    changes, kept = ledger.compare("quotas", theirs, ours)
+    warnings = [f"{dict(entity)} keeps its {name}, which was changed on Klamm." for entity, name in kept]
+    if changes and migration.target.promoted_topics():
+        return [*warnings, "Quotas have changed at the source, but are not followed after a promotion."]
+    admin.alter_client_quotas([ClientQuota(dict(entity), {name: limit}) for (entity, name), limit in changes.items()])
+    ledger.record("quotas", changes, ours)
+    return warnings
+
+
+def _limits(quotas: Iterable[ClientQuota]) -> dict[tuple[_Entity, str], float | None]:
+    """Returns each limit by its clients and its name."""
+    return {
+        (tuple(sorted(quota.entity.items())), name): limit for quota in quotas for name, limit in quota.limits.items()
+    }
 
 
 def differing_quotas(migration: Migration) -> list[QuotaDifference]:

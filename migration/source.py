@@ -34,6 +34,7 @@ from kio.schema.list_config_resources.v1.request import ListConfigResourcesReque
 from kio.schema.list_groups.v4.request import ListGroupsRequest
 from kio.schema.list_offsets.v6 import request as list_offsets_v6
 from kio.schema.list_offsets.v8 import request as list_offsets_v8
+from kio.schema.list_transactions.v0.request import ListTransactionsRequest
 from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
@@ -153,7 +154,8 @@ class Source:
         self._brokers: dict[int, BrokerAddress] = {}
         self._leaders: dict[TopicPartition, _Leader] = {}
         self._closed = threading.Event()
-        self.cluster_id: Final[str] = self.refresh().cluster_id or "unknown"
+        self.cluster_id = ""  # the first connection sets it
+        self.refresh()
 
     def close(self) -> None:
         self._closed.set()
@@ -260,9 +262,19 @@ class Source:
             raise fetched
         return fetched
 
+    def starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
+        """Returns the log start offsets of these partitions."""
+        return self._offsets(partitions, EARLIEST)
+
+    def undecided_producers(self) -> set[int]:
+        """Returns the producers whose transactions are neither committed nor aborted, as far as this user may know."""
+        request = ListTransactionsRequest(state_filters=("Ongoing",), producer_id_filters=())
+        responses = [self._ask(broker_id, request) for broker_id in self._brokers] if self._serves(request) else []
+        return {transaction.producer_id for response in responses for transaction in response.transaction_states}
+
     def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
         """Returns the bounds of these partitions. It asks in an order in which no value can be above the next one."""
-        starts = self._offsets(partitions, EARLIEST)
+        starts = self.starts(partitions)
         stables = self._offsets(partitions, LATEST, committed=True)
         ends = self._offsets(partitions, LATEST)
         return {name: Bounds(starts[name], stables[name], ends[name]) for name in partitions}
@@ -470,7 +482,9 @@ class Source:
         try:
             with suppress(IndexError):
                 connection = self._idle[address].pop()
-            connection = connection or Connection(self._settings, address)
+            if connection is None:
+                connection = Connection(self._settings, address)
+                self._check_cluster(connection, address)
             response = connection.call(request, load_response_from_request(request))
         except ssl.SSLCertVerificationError as error:
             raise KafkaConfigurationError(
@@ -489,6 +503,18 @@ class Source:
             operation = Operation.DESCRIBE_CONFIGS if isinstance(request, _ABOUT_SETTINGS) else Operation.DESCRIBE
             self._check(response, about, operation, getattr(request, "group_id", None))
         return response
+
+    def _check_cluster(self, connection: Connection, address: BrokerAddress) -> None:
+        """Closes a new connection and raises an error if another cluster has taken the source's address."""
+        request = _build(MetadataRequest, topics=(), include_topic_authorized_operations=False)
+        cluster_id = connection.call(request, load_response_from_request(request)).cluster_id or "unknown"
+        self.cluster_id = self.cluster_id or cluster_id
+        if cluster_id != self.cluster_id:
+            connection.close()
+            raise KafkaConfigurationError(
+                f"{address} now belongs to the cluster {cluster_id}, and not to {self.cluster_id}, so nothing is "
+                "copied. Promote the copies with --force, or restart the copier if the source was restored"
+            )
 
     def _check(self, result: Any, about: str, operation: Operation, name: str | None) -> None:
         """Raises the error in a part of a response, which needed this operation on the resource `name`."""

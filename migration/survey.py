@@ -11,7 +11,7 @@ from ..client.structs import SCHEMAS_TOPIC, ClusterInfo
 from ..cluster.features import TOPIC_IDS_VERSION
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
-from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, topic_ids_of_copy
+from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
 from ..proto.delays import BINDING, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
@@ -41,8 +41,7 @@ class Selection:
         def matches(patterns: Sequence[str]) -> bool:
             return any(fnmatchcase(candidate, pattern) for candidate in names for pattern in patterns)
 
-        # The topic of the registry is never copied: schemas move from registry to registry.
-        return matches(self.patterns or ("*",)) and not matches((SCHEMAS_TOPIC, *self.excluded))
+        return matches(self.patterns or ("*",)) and not matches(self.excluded)
 
     def may_have(self, name: str) -> bool:
         """Returns True if a topic whose settings are not known yet may be chosen."""
@@ -105,6 +104,11 @@ class Pair(NamedTuple):
         return self.target is not None and self.target.is_promoted
 
     @property
+    def has_name_conflict(self) -> bool:
+        """True if Klamm has a topic of its own with this name."""
+        return self.target is not None and not self.target.copy_of and not self.is_promoted
+
+    @property
     def lacks_something(self) -> bool:
         """True if Klamm must still get the topic, a setting or a partition."""
         if self.source is None or self.problem or self.is_promoted:
@@ -127,8 +131,10 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
     theirs = source.patiently(lambda: source.topics(chosen.may_have))
     ours = source.patiently(lambda: target.topics(chosen.may_have))
     names = {name for name, topic in theirs.items() if chosen.has(name, bool(topic.settings.get(BINDING)))}
+    if SCHEMAS_TOPIC in names and not _copies_schemas(migration, theirs[SCHEMAS_TOPIC], ours.get(SCHEMAS_TOPIC)):
+        names.remove(SCHEMAS_TOPIC)
     for name, copy in ours.items():
-        if copy.copy_of.startswith(f"{source.cluster_id}/") and chosen.has(name, copy.is_for_delays):
+        if source_of(copy.copy_of) and chosen.has(name, copy.is_for_delays):
             names.add(name)
     if checks_patterns:
         chosen.check(list(names), "topic of the source that the user may describe")
@@ -140,6 +146,40 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
     ]
+
+
+def _copies_schemas(migration: Migration, theirs: SourceTopic, ours: TargetTopic | None) -> bool:
+    """Returns True if the registry's topic is copied like any other, which is done only between two Klamms."""
+    if ours is not None:
+        return bool(ours.copy_of) or ours.is_promoted
+    is_klamm = COPY_OF in theirs.settings
+    return is_klamm and migration.registries is None and migration.topics.has(SCHEMAS_TOPIC)
+
+
+def schema_problem(migration: Migration) -> str:
+    """Says what to do if the source has schemas that are neither copied nor excluded, or returns ""."""
+    source = migration.source
+    if migration.registries is not None or SCHEMAS_TOPIC in migration.topics.excluded:
+        return ""
+    theirs = source.patiently(lambda: source.topics(lambda name: name == SCHEMAS_TOPIC)).get(SCHEMAS_TOPIC)
+    if theirs is None:
+        return ""
+    ours = migration.target.topics(lambda name: name == SCHEMAS_TOPIC).get(SCHEMAS_TOPIC)
+    if _copies_schemas(migration, theirs, ours):
+        return ""
+    reason = "" if ours is None else ", because Klamm has a registry of its own"
+    return (
+        f"the source's schemas are not copied{reason}. Name its registry with --from-registry, or do without them "
+        f"with --exclude {SCHEMAS_TOPIC}"
+    )
+
+
+def foreign_copies(pairs: Sequence[Pair], cluster_id: str) -> list[str]:
+    """Returns the copies of other clusters than the source. A restored source is known by its topics' ids. Pure."""
+    origins = {pair.name: origin for pair in pairs if pair.target and (origin := source_of(pair.target.copy_of))}
+    topic_ids = {str(pair.source.topic_id) for pair in pairs if pair.source}
+    known = {cluster_id} | {origin.cluster_id for origin in origins.values() if origin.topic_id in topic_ids}
+    return [name for name, origin in origins.items() if origin.cluster_id not in known]
 
 
 def pair_of(
@@ -190,8 +230,9 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
     """Says why this topic of Klamm cannot be continued as the copy, or returns ""."""
     if not target.copy_of:
         return "Klamm has a topic with this name that is no copy, or was promoted long ago. Use --exclude"
-    if target.copy_of != copy_of:
-        return f"Klamm has a copy of another topic with this name. {start_over(target.info.name)}"
+    # A restored source has a new cluster id. `PartitionCopy` checks that it still has the copied records.
+    if target.copy_of.partition("/")[2] != copy_of.partition("/")[2]:
+        return f"the copy has the records of an earlier topic with this name. {start_over(target.info.name)}"
     if len(target.partitions) > partitions:
         return f"the copy has more partitions than the source. {start_over(target.info.name)}"
     return ""

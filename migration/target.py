@@ -1,15 +1,13 @@
 """Reads the Klamm cluster that gets the copies, and keeps the migration's notes there.
 
-The notes are committed offsets of two groups. So the commands need no files, and a deleted topic takes its notes along.
+The notes are committed offsets of groups. So the commands need no files, and a deleted topic takes its notes along.
 """
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
 
 from ..client.admin import Admin, AsyncAdmin
@@ -17,21 +15,28 @@ from ..client.config import admin_config
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
 from ..client.operations.offset_gaps import leave_gap, move_groups_past
-from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
+from ..client.structs import (
+    EARLIEST,
+    LATEST,
+    ConfigEntry,
+    ConfigResource,
+    ConfigResourceType,
+    OffsetAndMetadata,
+    TopicInfo,
+)
+from ..cluster.group_settings import AUTHOR_KEYS
 from ..cluster.topic_config import TOPIC_CONFIG_KEYS
 from ..proto import broker_pb2 as pb
-from ..proto.copies import COPY_OF, FOR_DELAYS
+from ..proto.copies import COPY_OF, FOR_DELAYS, TOPIC_IDS
+from ..proto.copy_notes import NOTES, Note
 from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.offset_gaps import Gaps
 from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
 
-NOTES: Final = "klamm-migrate"
-PROMOTIONS: Final = "klamm-migrate-promoted"
+PROMOTIONS: Final = f"{NOTES}-promoted"
 """The group with the ends of promoted partitions. It is separate, so that a running copier cannot overwrite them."""
-_SILENCE_MS_MAX: Final = 90_000
 _PER_REQUEST: Final = 200
-_TEXT_LENGTH_MAX: Final = 800
 _FETCH_MS: Final = 30_000
 
 
@@ -39,29 +44,11 @@ def now_ms() -> int:
     return int(time.time() * 1000)
 
 
-@dataclass(slots=True)
-class Note:
-    """What a copier knows about one partition. Times are in ms since 1970, by its clock."""
+class Group(NamedTuple):
+    """A consumer group or a share group."""
 
-    source_end: int = 0
-    caught_up_ms: int = 0  # when the copy last had all that the source had; 0: never
-    copier_ms: int = 0  # when a running copier wrote this note; 0: it has ended
-    lost: int = 0  # offsets that the source deleted before they were copied
-    stopped: str = ""  # why the partition must not be copied any further
-    error: str = ""  # why copying fails at the moment
-    copier_problems: str = ""  # with groups, rights, schemas or topics that it cannot begin; only in a partition 0
-
-    def at(self, end: int) -> OffsetAndMetadata:
-        """Returns the commit that stores it. Texts are cut, so that they fit its metadata."""
-        fields = asdict(self)
-        for key, value in fields.items():
-            if isinstance(value, str):
-                fields[key] = value[:_TEXT_LENGTH_MAX]
-        return OffsetAndMetadata(end, json.dumps(fields, ensure_ascii=False))
-
-    @property
-    def has_copier(self) -> bool:
-        return now_ms() - self.copier_ms < _SILENCE_MS_MAX
+    name: str
+    is_share_group: bool
 
 
 class TargetTopic(NamedTuple):
@@ -114,14 +101,34 @@ class Target:
             promoted.setdefault(name.topic, {})[name] = offset
         return {info.name: TargetTopic(info, settings[info.name], promoted.get(info.name, {})) for info in infos}
 
+    def promoted_topics(self) -> set[str]:
+        """Returns the topics that were copies once, also if the note of their promotion has expired."""
+        ordinary = {name: topic for name, topic in self.topics(lambda _: True).items() if not topic.copy_of}
+        return {name for name, topic in ordinary.items() if topic.is_promoted or topic.settings.get(TOPIC_IDS)}
+
+    def configured_groups(self) -> list[str]:
+        """Returns the groups that have settings of their own."""
+        return [resource.name for resource in self.admin.list_config_resources([ConfigResourceType.GROUP])]
+
+    def group_settings(self) -> dict[str, dict[str, str]]:
+        """Returns what is set on each group, and by whom."""
+        groups = self.configured_groups()
+        settings: dict[str, dict[str, str]] = {group: {} for group in groups}
+        for keys in ({}, dict.fromkeys(AUTHOR_KEYS.values())):  # authors are described only on request
+            resources = [ConfigResource(ConfigResourceType.GROUP, group, keys) for group in groups]
+            for name, entries in self._describe(resources):
+                settings[name] |= {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
+        return settings
+
     def settings(self, kind: ConfigResourceType, names: Iterable[str]) -> dict[str, dict[str, str]]:
         """Returns the effective settings of any number of topics, groups or brokers."""
-        resources = [ConfigResource(kind, name) for name in names]
-        settings = {}
+        described = self._describe([ConfigResource(kind, name) for name in names])
+        return {name: {entry.name: entry.value for entry in entries} for name, entries in described}
+
+    def _describe(self, resources: list[ConfigResource]) -> Iterator[tuple[str, list[ConfigEntry]]]:
         for start in range(0, len(resources), _PER_REQUEST):
             for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
-                settings[resource.name] = {entry.name: entry.value for entry in entries}
-        return settings
+                yield resource.name, entries
 
     def defaults(self) -> dict[str, str]:
         """Returns the settings that a new topic would have."""
@@ -193,13 +200,16 @@ class Target:
             return {partition: commit.offset for partition, commit in commits.items()}
         return {}
 
+    def group_offsets(self) -> dict[Group, dict[TopicPartition, int]]:
+        """Returns the offsets of all groups but the copier's own."""
+        listings = [listing for listing in self.admin.list_consumer_groups() if not listing.group_id.startswith(NOTES)]
+        groups = [Group(listing.group_id, listing.type == "share") for listing in listings]
+        return {group: self.offsets_of(group.name, is_share_group=group.is_share_group) for group in groups}
+
     def notes(self) -> dict[TopicPartition, Note]:
         """Returns what copiers have last noted about each partition."""
-        notes = {}
-        for name, commit in self.admin.list_consumer_group_offsets(NOTES).items():
-            with suppress(ValueError, TypeError):  # somebody has reset the group
-                notes[name] = Note(**json.loads(commit.metadata))
-        return notes
+        commits = self.admin.list_consumer_group_offsets(NOTES)
+        return {name: Note.decode(commit.metadata) for name, commit in commits.items()}
 
     def commit(self, group: str, offsets: Mapping[TopicPartition, OffsetAndMetadata | int]) -> None:
         """Commits any number of offsets."""

@@ -12,15 +12,17 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ..client.structs import ConfigResourceType
-from ..proto.access_control import ResourceType
+from ..proto.access_control import PatternType, ResourceType
 from ..proto.identifiers import TopicPartition
 from ..schemas.importing import Imported, copy_registry
 from .comparison import difference
-from .groups import behind, group_settings, source_groups
+from .group_settings import author_warnings, copied_values
+from .groups import behind, source_groups
 from .partition_copy import REFRESH_S
-from .rights import acls_of, differing_quotas
+from .rights import acls_of, differing_quotas, is_frozen
 from .source import WITHOUT_MEMBERS, Bounds, SourceGroup
-from .survey import Migration, Pair, survey
+from .survey import Migration, Pair, schema_problem, survey
+from .target import now_ms
 
 _WAIT_S: Final = 3.5 * REFRESH_S
 """For a running copier. An offset of a group can need two of its rounds."""
@@ -32,10 +34,12 @@ class Verification:
     """The outcome of a comparison.
 
     `changes` are differences that somebody may have made on purpose, and that the copier does not undo.
+    `warnings` are about settings that cannot be copied safely.
     """
 
     differences: list[str] = field(default_factory=list)
     changes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     topics: int = 0
     partitions: int = 0
     groups: int = 0
@@ -78,7 +82,7 @@ def verify(
             verification.differences.append("a topic was still being created; run this again")
 
         notes = [note for partition, note in migration.target.notes().items() if partition in before.bounds]
-        has_copier = any(note.has_copier for note in notes)
+        has_copier = any(note.has_copier(now_ms()) for note in notes)
         if not verification.differences or not has_copier or time.monotonic() > deadline:
             break
         time.sleep(_LOOK_AGAIN_S)
@@ -192,7 +196,7 @@ def _compare_groups(
     for group in before.groups:
         ours = our_offsets[group.name]
         theirs = {**group.offsets, **latest.get(group.name, {})}
-        lagging = behind(group, ours)
+        lagging = behind(group.offsets, ours)
         ahead = []
         if group.name not in running:
             ahead = [partition for partition, commit in theirs.items() if ours.get(partition, -1) > commit.offset]
@@ -227,33 +231,43 @@ def _compare_schemas(migration: Migration, verification: Verification) -> None:
     schemas = schemas_to_copy(migration)
     verification.differences += (f"Klamm's registry lacks {missing}" for missing in (*schemas.added, *schemas.changed))
     verification.differences += schemas.conflicts
+    if problem := schema_problem(migration):
+        verification.differences.append(problem)
 
 
 def _compare_rights(migration: Migration, before: Snapshot, verification: Verification) -> None:
     """Adds the differences of ACLs and quotas."""
     theirs, ours = acls_of(migration)
-    verification.differences += sorted(f"Klamm lacks the ACL: {acl}" for acl in theirs - ours)
+    promoted = migration.target.promoted_topics()
+    for acl in sorted(theirs - ours, key=str):
+        if not is_frozen(acl, promoted, is_new=True):
+            verification.differences.append(f"Klamm lacks the ACL: {acl}")
+        elif acl.pattern_type is not PatternType.LITERAL or acl.name not in promoted:
+            verification.changes.append(f"Klamm lacks the ACL, which is not copied after a promotion: {acl}")
     copied = {
         ResourceType.TOPIC: {pair.name for pair in before.pairs if not pair.is_promoted},
         ResourceType.GROUP: {group.name for group in before.groups},
     }
-    extra = (acl for acl in ours - theirs if acl.name in copied.get(acl.resource_type, ()))
+    extra = (acl for acl in ours - theirs if theirs and acl.name in copied.get(acl.resource_type, ()))
     verification.changes += sorted(f"only Klamm has the ACL: {acl}" for acl in extra)
 
     for quota, our_limits in differing_quotas(migration):
         line = f"the quota of {dict(quota.entity)} is {our_limits} on Klamm, and {quota.limits} at the source"
-        if our_limits is None:
+        if our_limits is None and not promoted:
             verification.differences.append(line)
         else:
             verification.changes.append(line)
 
 
 def _compare_group_settings(migration: Migration, before: Snapshot, verification: Verification) -> None:
-    theirs = group_settings(migration)
-    names = sorted({group.name for group in before.groups} & theirs.keys())
-    for name, ours in migration.target.settings(ConfigResourceType.GROUP, names).items():
-        for key, value in sorted(theirs[name].items() - ours.items()):
-            verification.changes.append(f"group {name}: {key} is {ours.get(key)} on Klamm, and {value} at the source")
+    names = {group.name for group in before.groups}
+    by_group = migration.source.patiently(migration.source.group_settings)
+    theirs = {name: settings for name, settings in by_group.items() if name in names}
+    ours = migration.target.settings(ConfigResourceType.GROUP, theirs)
+    for (name, key), value in sorted(copied_values(theirs).items()):
+        if (our_value := ours[name].get(key)) != value:
+            verification.changes.append(f"group {name}: {key} is {our_value} on Klamm, and {value} at the source")
+    verification.warnings += author_warnings(theirs, migration.target.group_settings())
 
 
 def schemas_to_copy(migration: Migration) -> Imported:

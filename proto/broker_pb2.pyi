@@ -4312,6 +4312,7 @@ class AppendCopyRequest(_message.Message):
     TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     MISSING_BYTES_FIELD_NUMBER: _builtins.int
     PIECE_FIELD_NUMBER: _builtins.int
+    KEEP_RECORDS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
     partition: _builtins.int
@@ -4326,6 +4327,8 @@ class AppendCopyRequest(_message.Message):
     missing_bytes: _builtins.int
     """Only for AppendLargeCopy. The first request says how much of `batches` is to come, and the others have only a piece."""
     piece: _builtins.bytes
+    keep_records: _builtins.bool
+    """the log continues at start_offset, but its start does not move"""
     def __init__(
         self,
         *,
@@ -4338,10 +4341,11 @@ class AppendCopyRequest(_message.Message):
         timeout_ms: _builtins.int = ...,
         missing_bytes: _builtins.int = ...,
         piece: _builtins.bytes = ...,
+        keep_records: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "expected_end", b"expected_end", "missing_bytes", b"missing_bytes", "partition", b"partition", "piece", b"piece", "start_offset", b"start_offset", "timeout_ms", b"timeout_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "expected_end", b"expected_end", "keep_records", b"keep_records", "missing_bytes", b"missing_bytes", "partition", b"partition", "piece", b"piece", "start_offset", b"start_offset", "timeout_ms", b"timeout_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,7 +7,7 @@ So does tiering: the local retention applies, and the bucket keeps the rest.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 COPY_OF: Final = "klamm.copy.of"
 """The setting that makes a topic a copy. Its value names the source, and removing it promotes the topic.
@@ -37,6 +37,19 @@ def topic_ids_of_copy(copy_id: str, source_id: str, source_settings: Mapping[str
     """Returns the value of `klamm.topic.ids` for a copy."""
     earlier = [source_id, *earlier_topic_ids(source_id, source_settings)]
     return ",".join([copy_id, *earlier[:_EARLIER_IDS_MAX]])
+
+
+class CopySource(NamedTuple):
+    """The topic from which `klamm migrate` has made a copy."""
+
+    cluster_id: str
+    topic_id: str
+
+
+def source_of(copy_of: str) -> CopySource | None:
+    """Reads a value of `klamm.copy.of`. Returns None unless `klamm migrate` has set it."""
+    cluster_id, _, topic_id = copy_of.removesuffix(FOR_DELAYS).rpartition("/")
+    return CopySource(cluster_id, topic_id) if cluster_id and not copy_of.startswith(RESTORE_PREFIX) else None
 
 
 def read_only_message(topic: str) -> str:

@@ -58,6 +58,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """records wait for their upload, so the disk cannot drop them"""
     BACKUP_BEHIND: _ProblemKind.ValueType  # 15
     """the newest state that the bucket can restore is old"""
+    COPY_BEHIND: _ProblemKind.ValueType  # 19
+    """a copy has no copier, has stopped, or is far behind its source"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica must copy its log again, mostly because it has missed tombstones or markers"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
@@ -139,6 +141,8 @@ UPLOADS_BEHIND: ProblemKind.ValueType  # 14
 """records wait for their upload, so the disk cannot drop them"""
 BACKUP_BEHIND: ProblemKind.ValueType  # 15
 """the newest state that the bucket can restore is old"""
+COPY_BEHIND: ProblemKind.ValueType  # 19
+"""a copy has no copier, has stopped, or is far behind its source"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica must copy its log again, mostly because it has missed tombstones or markers"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24

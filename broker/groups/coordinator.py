@@ -401,6 +401,14 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         """Returns how far a committed offset is behind the end of its partition."""
         return offsets_between(offset, end_offset, self._image.offset_gaps(*partition))
 
+    def offsets_of(self, group_id: str) -> OffsetsOfGroup | None:
+        """Returns the committed offsets of a group, or None unless this broker coordinates it."""
+        shard = self._shard(group_id)
+        if isinstance(shard, ErrorCode):
+            return None
+        shard.settle_offsets()
+        return shard.offsets.committed(group_id)
+
     def committed_offsets(self) -> Iterator[tuple[str, OffsetsOfGroup]]:
         """Yields the committed offsets of this broker's groups, including those that have only offsets."""
         for shard in self._active_shards():

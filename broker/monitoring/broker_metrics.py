@@ -22,6 +22,7 @@ from ..replication.partitions import Partitions
 from ..security.authorizer import Authorizer
 from ..security.login_counts import LoginCounts
 from ..shares.partition_manager import SharePartitionManager
+from .copy_watch import CopyWatch
 from .group_metrics import group_families
 from .partition_metrics import partition_families, replica_families, traffic_families
 from .remote_offsets import RemoteOffsets
@@ -77,6 +78,7 @@ class BrokerMetrics:
         self._per_partition = per_partition
         self._security = security
         self.queues = QueueMetrics(groups, partitions.problems)
+        self.copies = CopyWatch(groups, partitions, lifecycle.clock)
         self.bucket_families: Callable[[], Iterable[Family]] = tuple
 
     def families(self) -> Iterator[Family]:
@@ -100,6 +102,7 @@ class BrokerMetrics:
         yield from traffic_families(self._partitions)
         yield from self._disk()
         yield from self.bucket_families()
+        yield from self.copies.families()
         yield from problem_families("broker", self._partitions.problems)
         yield counter(
             "klamm_repaired_bytes_total",

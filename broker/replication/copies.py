@@ -45,6 +45,7 @@ class CopyAppend(NamedTuple):
     expected_end: int
     batches: bytes
     start_offset: int = 0
+    keep_records: bool = False
 
 
 async def append_copy(
@@ -70,7 +71,8 @@ async def append_copy(
             audit()
         _append(partition, leader, request)
     end_offset = await _committed_end(replicas, leader, timeout_ms)
-    if jumps and request.start_offset <= end_offset:  # also in a retry, whose first attempt may have ended before this
+    # Also in a retry, whose first attempt may have ended before this.
+    if jumps and request.start_offset <= end_offset and not request.keep_records:
         (deleted,) = await replicas.delete_records([RecordDeletion(name, request.start_offset)], timeout_ms)
         if deleted.error:
             raise RequestTimedOutError(f"not all replicas have moved their start yet ({deleted.error.name})")
@@ -134,8 +136,8 @@ def _stamp(batches: bytearray, end_offset: int, leader_epoch: LeaderEpoch) -> li
 def _jump(log: PartitionLog, end_offset: int, leader_epoch: LeaderEpoch) -> bytearray:
     """Returns batches for the offsets from the end of the log up to `end_offset`.
 
-    They first abort the open transactions, whose markers may have been at these offsets. Their records are deleted with
-    the jump, and a transaction that is still open at the source begins again with its next batch.
+    They first abort the open transactions, whose markers may have been at these offsets. The source has deleted their
+    records, and a transaction that is still open at the source begins again with its next batch.
     """
     batches = bytearray()
     offset = int(log.log_end_offset)

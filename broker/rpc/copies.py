@@ -49,7 +49,7 @@ class CopyCalls(AdminCalls):
         topic_id = optional_topic_id(request.topic_id)
         if topic_id is None:
             await abort(context, ErrorCode.INVALID_REQUEST, "the request lacks the id of the topic")
-        wanted = CopyAppend(name, topic_id, request.expected_end, batches, request.start_offset)
+        wanted = CopyAppend(name, topic_id, request.expected_end, batches, request.start_offset, request.keep_records)
         offsets = {"end_offset": request.expected_end, "start_offset": request.start_offset}
         audit = partial(client.rights.log_change, "copying_requested", **name._asdict(), **offsets)
         try:

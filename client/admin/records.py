@@ -107,6 +107,7 @@ class AsyncRecordAdmin:
         batches: bytes = b"",
         *,
         start_offset: int = 0,
+        keep_records: bool = False,
     ) -> int:
         """Appends record batches of another log at their own offsets, and returns the committed end of the partition.
 
@@ -118,6 +119,7 @@ class AsyncRecordAdmin:
             first must not begin before `expected_end`.
         :param start_offset: if it is after `expected_end`, the records before it are deleted, and the partition goes on
             there. If it lies inside a batch, pass that batch in the same call: a later call could not append it.
+        :param keep_records: the partition goes on at `start_offset`, but the records before it are not deleted
         :raises PolicyViolationError: the topic is not a copy
         :raises InvalidRecordError: a batch is incomplete or damaged, or its offset is too low; nothing was appended
         :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
@@ -128,6 +130,7 @@ class AsyncRecordAdmin:
         request = AppendCopyRequest(topic=partition.topic, topic_id=topic_id.bytes, partition=partition.partition)
         request.expected_end = expected_end
         request.start_offset = start_offset
+        request.keep_records = keep_records
         request.timeout_ms = _WAIT_MS
         sent: AppendCopyRequest | list[AppendCopyRequest]
         if len(batches) <= USUAL_BATCH_BYTES_MAX:

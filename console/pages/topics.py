@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping
 from functools import partial
 
@@ -15,7 +16,9 @@ from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopi
 from ...client.operations.lag import partition_lags
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
 from ...client.operations.status.topic_state import may_be_tiered, topic_state
+from ...client.operations.wording import time_span
 from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
+from ...proto.copy_notes import NOTES, Note, lag_ms
 from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
 from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of, tiers_of
@@ -70,6 +73,13 @@ def _lags(topic: TopicInfo, groups: Mapping[str, Committed], offsets: Offsets) -
     return [(name, None if None in group_lags else sum(filter(None, group_lags))) for name, group_lags in lags.items()]
 
 
+def _copy_lag(groups: Mapping[str, Committed]) -> str | None:
+    """Says how far a copy is behind its source, or returns None if that is unknown."""
+    notes = [Note.decode(commit.metadata) for commit in groups.get(NOTES, {}).values()]
+    lag = lag_ms(notes, int(time.time() * 1000)) if notes else None
+    return None if lag is None else time_span(lag)
+
+
 async def topic_page(request: Request) -> Response:
     admin = visit_of(request).admin()
     name = request.path_params["topic"]
@@ -97,6 +107,7 @@ async def topic_page(request: Request) -> Response:
         records=offsets.records(topic),
         size=sizes.get(name),
         tiers=tiers,
+        copy_lag=_copy_lag(readers.by_topic.get(name, {})),
         start_of=partial(offsets.at, name, time=EARLIEST),
         end_of=partial(offsets.at, name, time=LATEST),
         groups=rows_of(request, _lags(topic, readers.by_topic.get(name, {}), offsets), "groups"),

@@ -209,6 +209,13 @@ _STORIES: Final = {
         "waiting",
         "the bucket has a recent state of the cluster again",
     ),
+    "copy_behind": _Story(
+        "bad",
+        "the copy {who} does not keep up with its source",
+        "If the source were lost now, this cluster would lack what has happened there since.",
+        "waiting",
+        "the copy {who} is no longer behind",
+    ),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
     "access_closed": _Story(
         "info",

@@ -75,7 +75,7 @@ groups:
           description: "Delete nothing. klamm status says why it waits and what to do."
 
       - alert: KafkaProblemLasts
-        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|copy_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -97,6 +97,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot read objects of {{ $value }} partitions"
           description: "Consumers wait at the damage. klamm status names the objects, and says what to do."
+
+      - alert: KafkaStandbyBehind
+        expr: klamm_broker_problems{kind="copy_behind"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} copies do not keep up with their source"
+          description: "A failover would lose more than a few seconds. klamm migrate status says why."
 
       - alert: KafkaDiskDamagesData
         expr: increase(klamm_broker_recoveries_total{kind="repaired"}[1h]) > 0

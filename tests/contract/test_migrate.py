@@ -20,6 +20,7 @@ from harness.migration import COMPACTS_AT_ONCE, WAIT_S, KafkaSide, migrate
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import Admin, ConfigResource, NewTopic, Producer, ShareConsumer, TopicPartition
+from klamm.client.queue_settings import COPY_RECORD
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlFilter
 from klamm.proto.records.codec import build_batch, new_builder
@@ -206,6 +207,19 @@ def test_promote_waits_for_a_group_that_has_never_committed(
         consumer.commit(asynchronous=False)
     run("promote")
     assert [each.offset for each in admin.list_consumer_group_offsets(name).values()] == [3]
+
+
+@pytest.mark.full
+def test_a_setting_that_is_left_out_for_its_unknown_author_is_only_a_warning(
+    source: KafkaSide, admin: Admin, run: Migrate, name: str
+) -> None:
+    source.create(name)
+    source.commit(name, name, 0)
+    source.set(name, COPY_RECORD, "true", kind="group")
+    run("copy", "--once")
+    [[setting]] = admin.describe_configs([ConfigResource("group", name, {COPY_RECORD: None})]).values()
+    assert bool(json.loads(run("verify", "--json").stdout)["warnings"]) == (setting.value == "false")
+    run("promote")
 
 
 @pytest.mark.full

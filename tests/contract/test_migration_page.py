@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(400
 RIGHTS = (
     "--operation Read --operation DescribeConfigs --topic *",
     "--operation Describe --operation DescribeConfigs --group * --cluster",
+    "--operation Describe --transactional-id *",
 )
 
 

@@ -42,9 +42,9 @@ class KafkaSide:
         self.admin.create_topics([NewTopic(topic, partitions, config=dict(settings or {}))])[topic].result(WAIT_S)
         wait_for(lambda: self.admin.list_topics(topic, WAIT_S).topics[topic].partitions)
 
-    def set(self, topic: str, name: str, value: str) -> None:
+    def set(self, owner: str, name: str, value: str, kind: str = "topic") -> None:
         entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        resource = ConfigResource(kind, owner, incremental_configs=[entry])
         self.admin.incremental_alter_configs([resource])[resource].result(WAIT_S)
 
     def producer(self, **settings: Any) -> Producer:

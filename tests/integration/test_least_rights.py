@@ -205,7 +205,11 @@ def test_a_standby(admin: Admin, new_user: NewUser, tmp_path: Path) -> None:
     reader = new_user("The copier, on the primary")
     with new_secure_node() as standby, Admin(**standby.client_settings("klamm", "admin")) as standby_admin:
         copier = User(standby, tmp_path, documented_rights("The copier, on the standby"))
+        admin.alter_consumer_group_offsets("retired", {ORDERS: 1})
         klamm_as(copier, f"migrate copy --once --from-config {reader.kafka_file}")
+        admin.delete_consumer_groups(["retired"])
+        klamm_as(copier, f"migrate copy --once --from-config {reader.kafka_file}")
+        assert not standby_admin.list_consumer_group_offsets("retired")
 
         monitor = User(standby, tmp_path, documented_rights("Monitoring a standby"))
         output = klamm_as(monitor, "migrate status", exit_code=1)  # because the copier has ended

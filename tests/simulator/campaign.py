@@ -19,7 +19,17 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import bucket, copies, delays, restore, sdk_programs, shares, streams_group, tiered_copies
+from simulator.worlds import (
+    bucket,
+    copies,
+    delays,
+    restore,
+    sdk_programs,
+    shares,
+    standby,
+    streams_group,
+    tiered_copies,
+)
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
@@ -33,6 +43,7 @@ GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
     "delays": delays.play,
     "copies": copies.play,
     "tiered_copies": tiered_copies.play,
+    "standby": standby.play,
     "bucket": bucket.play,
     "programs": sdk_programs.play,
 }

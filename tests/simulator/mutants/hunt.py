@@ -144,6 +144,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
             worlds["delays"] = lambda seed: _share(seed, "delays")
             worlds["copies"] = lambda seed: _share(seed, "copies")
             worlds["tiered_copies"] = lambda seed: _share(seed, "tiered_copies", 1)
+            worlds["standby"] = lambda seed: _share(seed, "standby")
             worlds["bucket"] = lambda seed: _share(seed, "bucket", 1)
             worlds["programs"] = lambda seed: _share(seed, "programs", 1)
             worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}

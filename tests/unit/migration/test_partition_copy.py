@@ -11,7 +11,7 @@ import pytest
 from harness.record_batches import record_batch
 from klamm.migration.partition_copy import PartitionCopy
 from klamm.migration.source import Bounds, Fetched, Position
-from klamm.migration.target import Note
+from klamm.proto.copy_notes import Note
 from klamm.proto.errors import KafkaError, NetworkError, OffsetOutOfRangeError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import batches, parse_header
@@ -64,15 +64,20 @@ class CopyLog(Log):
     def offsets(self, *_: object) -> dict[TopicPartition, int]:
         return {NAME: self.start}
 
-    def delete_records(self, offsets: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
-        assert self.start <= offsets[NAME] <= self.end
-        self.start = offsets[NAME]
-        return offsets
-
-    def append_copy(self, _: object, __: object, expected_end: int, data: bytes = b"", start_offset: int = 0) -> int:
+    def append_copy(
+        self,
+        _: object,
+        __: object,
+        expected_end: int,
+        data: bytes = b"",
+        start_offset: int = 0,
+        keep_records: bool = False,
+    ) -> int:
         if expected_end == self.end:
             if start_offset > self.end:
-                self.batches, self.start, self.end = [], start_offset, start_offset
+                assert keep_records or not self.batches
+                self.start = self.start if keep_records else start_offset
+                self.end = start_offset
             for at, header in batches(data):
                 if self.random and self.random.random() < 0.1:
                     break
@@ -119,8 +124,10 @@ def test_the_copy_equals_the_source_whatever_fails_and_however_many_copiers_run(
         assert copy.start <= source.start
     copy.random = None
     steps(copiers[0], source, 20)
-    assert (copy.start, copy.end, copiers[0].note.stopped, copiers[0].note.error) == (source.start, source.end, "", "")
-    assert source.start == source.end or copy.read(NAME, copy.start) == source.read(NAME, source.start)
+    assert (copy.end, copiers[0].note.stopped, copiers[0].note.error) == (source.end, "", "")
+    assert (
+        source.start == source.end or copy.read(NAME, source.start).records == source.read(NAME, source.start).records
+    )
     assert set(copy.batches) <= set(source.batches)
 
 

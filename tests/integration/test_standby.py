@@ -1,0 +1,248 @@
+"""A standby follows its primary, takes over, and hands back (docs/operations/standby.md)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from harness.klamm_command import run_klamm
+from harness.migration import WAIT_S, KafkaSide, migrate
+from harness.record_batches import record_batch
+from harness.samples import run_shell, sample
+from harness.waiting import wait_for
+from klamm.client import Admin, ClientQuota, ConfigResource, NewTopic, Producer, TopicPartition
+from klamm.client.queue_settings import ATTEMPTS
+from klamm.deploy.local import LocalCluster
+from klamm.kafka_client.client_settings import ClientSettings
+from klamm.migration.source import Source
+from klamm.proto.access_control import (
+    AccessControlEntry,
+    AccessControlFilter,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceType,
+)
+from klamm.proto.errors import KafkaConfigurationError
+
+pytestmark = pytest.mark.integration
+
+OPEN = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+ORDERS = TopicPartition("orders", 0)
+MAY_WRITE = AccessControlEntry(
+    ResourceType.TOPIC, PatternType.LITERAL, "orders", "User:shop", "*", Operation.WRITE, Permission.ALLOW
+)
+
+
+class Site:
+    """A cluster with its clients."""
+
+    def __init__(self, cluster: LocalCluster, admin: Admin) -> None:
+        self.cluster = cluster
+        self.admin = admin
+        self.kafka = KafkaSide(cluster.kafka_bootstrap_servers)
+        self.variables = {"KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
+
+    def migrate(self, command: str, source: Site | None = None, exit_code: int = 0) -> str:
+        servers = None if source is None else source.kafka.servers
+        done = migrate(*command.split(), source=servers, target=self.cluster.bootstrap_servers, exit_code=exit_code)
+        return done.stdout + done.stderr
+
+    def configure(self, number: int) -> None:
+        """Gives an offset, a quota and a setting this value."""
+        self.admin.alter_consumer_group_offsets("billing", {ORDERS: number})
+        self.admin.alter_client_quotas([ClientQuota({"client-id": "reports"}, {"consumer_byte_rate": number})])
+        self.admin.alter_configs([ConfigResource("GROUP", "mails", {ATTEMPTS: str(number)})])
+
+    def configured(self) -> set[float | None]:
+        """Returns the values that `configure` sets."""
+        [quota] = self.admin.describe_client_quotas()
+        [[attempts]] = self.admin.describe_configs([ConfigResource("GROUP", "mails", {ATTEMPTS: None})]).values()
+        offset = self.admin.list_consumer_group_offsets("billing")[ORDERS].offset
+        return {offset, quota.limits["consumer_byte_rate"], int(attempts.value)}
+
+    def bill(self, invoice: bytes, *, commits: bool = True) -> None:
+        producer = self.kafka.producer(transactional_id="billing")
+        producer.init_transactions(WAIT_S)
+        producer.begin_transaction()
+        self.kafka.write("invoices", [(None, invoice)], producer)
+        if commits:
+            producer.commit_transaction(WAIT_S)
+
+    def values(self, topic: str) -> list[bytes]:
+        return [record[3] for record in self.kafka.read(topic)]
+
+    def is_healthy(self) -> bool:
+        return run_klamm("status", environment=self.variables, is_known=True).returncode == 0
+
+
+@contextmanager
+def new_site() -> Iterator[Site]:
+    with (
+        LocalCluster(1, 1, combined=True, spare=False, settings=OPEN) as cluster,
+        Admin(bootstrap_servers=cluster.bootstrap_servers) as admin,
+    ):
+        yield Site(cluster, admin)
+
+
+@pytest.fixture
+def primary() -> Iterator[Site]:
+    with new_site() as site:
+        site.admin.create_topics([NewTopic("orders", 1), NewTopic("invoices", 1)])
+        site.kafka.write("orders", [(None, b"order")] * 10)
+        site.admin.create_acls([MAY_WRITE])
+        site.configure(5)
+        yield site
+
+
+@pytest.fixture
+def standby() -> Iterator[Site]:
+    with new_site() as site:
+        yield site
+
+
+def test_it_follows_all_that_nobody_has_changed_on_it(primary: Site, standby: Site) -> None:
+    primary.admin.alter_consumer_group_offsets("old", {ORDERS: 1})
+    primary.admin.alter_share_group_offsets("old-queue", {ORDERS: 1})
+    standby.migrate("copy --once", primary)
+    primary.configure(3)
+    primary.admin.delete_consumer_groups(["old", "old-queue"])
+    primary.admin.delete_acls([AccessControlFilter.exactly(MAY_WRITE)])
+    standby.migrate("copy --once", primary)
+    assert standby.configured() == {3}
+    assert not standby.admin.describe_acls()
+    assert not [group for group in standby.admin.list_consumer_groups() if group.group_id.startswith("old")]
+
+    standby.configure(7)
+    output = standby.migrate("copy --once", primary)
+    assert standby.configured() == {7}
+    assert all(name in output for name in ("billing", "reports", "mails"))
+
+
+@pytest.mark.full
+def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> None:
+    standby.migrate("copy --once", primary)
+    wait_for(lambda: not standby.is_healthy())
+    with urlopen(standby.cluster.metrics_urls[0], timeout=WAIT_S) as page:
+        assert b'klamm_copy_lag_seconds{topic="orders"}' in page.read()
+    standby.migrate("promote --force *")
+    assert standby.is_healthy()
+
+
+@pytest.mark.full
+def test_locking_programs_out_of_the_source_spares_promoted_topics(primary: Site, standby: Site) -> None:
+    kept = {
+        MAY_WRITE,
+        replace(MAY_WRITE, name="*"),
+        replace(MAY_WRITE, name="or", pattern_type=PatternType.PREFIXED),
+        replace(MAY_WRITE, name="shop", resource_type=ResourceType.TRANSACTIONAL_ID),
+    }
+    primary.admin.create_acls([*kept, replace(MAY_WRITE, name="invoices")])
+    primary.admin.alter_share_group_offsets("mails", {ORDERS: 1})
+    standby.migrate("copy --once", primary)
+    standby.migrate("promote --quiet-seconds=0 orders", primary)
+
+    primary.admin.delete_acls([AccessControlFilter()])
+    primary.admin.create_acls([replace(MAY_WRITE, permission=Permission.DENY)])
+    primary.configure(2)
+    standby.migrate("copy --once", primary)
+    assert set(standby.admin.describe_acls()) == kept
+    assert standby.configured() == {5}
+
+
+@pytest.mark.full
+def test_another_cluster_is_not_followed(primary: Site, standby: Site) -> None:
+    standby.migrate("copy --once", primary)
+    with new_site() as empty:
+        assert "orders" in standby.migrate("copy --once", empty, exit_code=2)
+        assert standby.admin.describe_acls() == [MAY_WRITE]
+        with closing(Source(ClientSettings.at(f"{primary.kafka.servers},{empty.kafka.servers}", {}))) as source:
+            primary.cluster.kill(1)
+            with pytest.raises(KafkaConfigurationError):
+                source.acls()
+
+
+@pytest.mark.full
+def test_rule_50_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site, standby: Site) -> None:
+    primary.kafka.create("drafts")
+    standby.migrate("copy --once", primary)
+    primary.admin.delete_topics(["invoices", "drafts"])
+    primary.kafka.create("invoices")
+    primary.bill(b"new")
+    primary.admin.alter_consumer_group_offsets("billing", {ORDERS: 6})
+    standby.migrate("copy --once", primary, exit_code=1)
+    assert standby.configured() == {5}
+    warnings = " ".join(json.loads(standby.migrate("promote --force * --json"))["warnings"])
+    assert "Check invoices" in warnings
+    assert "Check drafts" in warnings
+
+
+@pytest.mark.full
+def test_rule_50_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Site) -> None:
+    primary.admin.ensure_delays("orders")
+    standby.migrate("copy --once", primary)
+    [inbox] = standby.admin.describe_topics(["orders.delayed"])
+    name = TopicPartition(inbox.name, 0)
+    end = 0
+    for offset in (0, 5):
+        batch = bytes(record_batch([b"job %d" % offset], base_offset=offset))
+        end = standby.admin.append_copy(name, inbox.topic_id, end, batch, start_offset=offset, keep_records=True)
+    standby.admin.append_copy(name, inbox.topic_id, end, start_offset=9, keep_records=True)
+    standby.migrate("promote --force *")
+    wait_for(lambda: standby.admin.count_scheduled(["orders"]) == 0)
+    assert standby.values("orders")[10:] == [b"job 0", b"job 5"]
+
+
+@pytest.mark.full
+def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> None:
+    for site in (primary, standby):
+        site.kafka.create("_schemas")
+    for command in ("plan", "copy --once", "verify"):
+        assert "--from-registry" in standby.migrate(command, primary, exit_code=1)
+    standby.migrate("promote * --quiet-seconds=0 --exclude _schemas", primary)
+
+
+@pytest.mark.full
+def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
+    def register(site: Site, text: str) -> int:
+        with SchemaRegistryClient({"url": site.cluster.add_registry()}) as registry:
+            return registry.register_schema("orders-value", Schema(text))
+
+    schemas = {register(primary, '"int"'): '"int"'}
+    primary.admin.ensure_delays("orders")
+    with Producer(bootstrap_servers=primary.cluster.bootstrap_servers) as producer:
+        producer.send("orders", b"later", delay=3600).get()
+    primary.bill(b"before")
+    primary.bill(b"aborted", commits=False)
+    standby.migrate("copy --once", primary)
+    primary.kafka.write("invoices", [(None, b"lost")])
+    registry_name = primary.cluster.layout.registries[0].name
+    primary.cluster.kill(registry_name)
+
+    run_shell(sample("standby-promote"), tmp_path, standby.variables)
+    standby.bill(b"during")
+    standby.configure(8)
+    standby.admin.delete_acls([AccessControlFilter.exactly(MAY_WRITE)])
+    schemas[register(standby, '"long"')] = '"long"'
+
+    (tmp_path / "standby.properties").write_text(f"bootstrap.servers={standby.kafka.servers}\n")
+    run_shell(sample("standby-reverse"), tmp_path, primary.variables)
+    run_shell(sample("standby-return", {"promote": "promote --quiet-seconds=0"}), tmp_path, primary.variables)
+    primary.bill(b"after")
+    wait_for(lambda: primary.values("invoices") == [b"before", b"during", b"after"])
+    assert primary.kafka.read("invoices")[:2] == standby.kafka.read("invoices")
+    assert primary.configured() == {8}
+    assert not primary.admin.describe_acls()
+    assert primary.admin.count_scheduled(["orders"]) == 1
+    primary.cluster.restart(registry_name)
+    with SchemaRegistryClient({"url": primary.cluster.registry_url}) as registry:
+        assert [registry.get_schema(schema_id).schema_str for schema_id in schemas] == ['"int"', '"long"']

@@ -1,0 +1,11 @@
+"""A lagging standby can be promoted at any moment. `make simulate` runs many more histories."""
+
+from __future__ import annotations
+
+import pytest
+from simulator.worlds.standby import play
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_rule_50_a_standby_never_has_done_without_the_result(seed: int) -> None:
+    play(seed)
