@@ -117,6 +117,7 @@ nav:
           - operations/scaling.md
           - operations/migration.md
           - operations/standby.md
+          - operations/offset-gaps.md
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md

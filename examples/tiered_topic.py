@@ -17,11 +17,10 @@ def write(servers, numbers):
             delivery.get()
 
 
-def read(servers):
-    """Reads the topic. A consumer does not know which records come from the bucket."""
+def read(servers, count):
+    """Reads from the start. A consumer does not know which records come from the bucket."""
     with Consumer("events", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
-        end = consumer.end_offsets([EVENTS])[EVENTS]
-        return [int(next(consumer).value) for _ in range(end)]
+        return [int(next(consumer).value) for _ in range(count)]
 
 
 with Kit(bucket=True, spare=False) as klamm:
@@ -37,9 +36,9 @@ with Kit(bucket=True, spare=False) as klamm:
         write(servers, range(1000, 1010))
         print("wrote 10 records while the bucket was down")
 
-    assert read(servers) == list(range(1010))
+    assert read(servers, 1010) == list(range(1010))
     print("read 1010 records from the bucket and the disks")
 
     klamm.restore_from_bucket()  # deletes the data of all nodes, and runs `klamm restore`
-    assert read(servers) == list(range(1010))
+    assert read(servers, 1010) == list(range(1010))
     print("read 1010 records after all disks were lost")

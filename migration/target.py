@@ -186,7 +186,7 @@ class Target:
                 gaps: dict[TopicPartition, Gaps] = {}
                 for topic in copies:
                     gaps.update(await leave_gap(admin, topic))
-                await move_groups_past(admin, gaps, excluded=(NOTES, PROMOTIONS))
+                await move_groups_past(admin, gaps, excluded_prefix=NOTES)
 
         loop_thread().run(leave())
 

@@ -137,7 +137,6 @@ class RoundPartition(_message.Message):
     FIRST_ROUND_FIELD_NUMBER: _builtins.int
     IS_LEFT_OUT_FIELD_NUMBER: _builtins.int
     HELD_SINCE_MS_FIELD_NUMBER: _builtins.int
-    CONSUMED_OFFSET_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     start_offset: _builtins.int
@@ -152,8 +151,6 @@ class RoundPartition(_message.Message):
     """its topic has remote.log.copy.disable, or a restore was told to leave it out"""
     held_since_ms: _builtins.int
     """if it is held back: the time of the round that has taken it"""
-    consumed_offset: _builtins.int
-    """if it is held back: how far groups have come, which may be past end_offset"""
     def __init__(
         self,
         *,
@@ -166,11 +163,10 @@ class RoundPartition(_message.Message):
         first_round: _builtins.int = ...,
         is_left_out: _builtins.bool = ...,
         held_since_ms: _builtins.int = ...,
-        consumed_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumed_offset", b"consumed_offset", "end_offset", b"end_offset", "first_round", b"first_round", "held_since_ms", b"held_since_ms", "is_left_out", b"is_left_out", "last_leader_epoch", b"last_leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "tails_offset", b"tails_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "first_round", b"first_round", "held_since_ms", b"held_since_ms", "is_left_out", b"is_left_out", "last_leader_epoch", b"last_leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "tails_offset", b"tails_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -365,32 +361,11 @@ Global___RoundRequest: _TypeAlias = RoundRequest  # noqa: Y015
 class RoundResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    @_typing.final
-    class ConsumedOffsetsEntry(_message.Message):
-        DESCRIPTOR: _descriptor.Descriptor
-
-        KEY_FIELD_NUMBER: _builtins.int
-        VALUE_FIELD_NUMBER: _builtins.int
-        key: _builtins.str
-        value: _builtins.int
-        def __init__(
-            self,
-            *,
-            key: _builtins.str = ...,
-            value: _builtins.int = ...,
-        ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        def WhichOneof(self, oneof_group: _Never) -> None: ...
-
     OFFSETS_SUM_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TAILS_FIELD_NUMBER: _builtins.int
     OBSTACLES_FIELD_NUMBER: _builtins.int
     COMMITS_FIELD_NUMBER: _builtins.int
-    CONSUMED_OFFSETS_FIELD_NUMBER: _builtins.int
     HAS_TIES_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
@@ -410,10 +385,6 @@ class RoundResponse(_message.Message):
         """LIST_TIES: the partitions of each transaction since the round before"""
 
     @_builtins.property
-    def consumed_offsets(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """LIST_TIES: the highest that a group has stored since, by partition"""
-
-    @_builtins.property
     def progress(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueProgress]:
         """LIST_TIES"""
 
@@ -425,13 +396,12 @@ class RoundResponse(_message.Message):
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
         obstacles: _abc.Iterable[Global___TiedPartitions] | None = ...,
         commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
-        consumed_offsets: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         has_ties: _builtins.bool = ...,
         progress: _abc.Iterable[Global___QueueProgress] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "consumed_offsets", b"consumed_offsets", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -36,7 +36,6 @@ from ..bucket.objects import OBJECT_BYTES
 from ..bucket.round_objects import tail_key
 from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
-from ..groups.records import parse_offset_key, parse_offset_value
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
 from ..log.copy_source import position_of, read_also_hidden
 from ..membership.metadata_follower import MetadataFollower
@@ -208,7 +207,7 @@ class Cuts:
             end_offset = cut.ends[partition.key]
             is_continued = not before.end_offset or partition.continues(before.end_offset, before.last_leader_epoch)
             if partition.topic == OFFSETS_TOPIC:
-                await _note_groups(response, partition, before.end_offset if is_continued else 0, end_offset)
+                await _note_queues(response, partition, before.end_offset if is_continued else 0, end_offset)
             elif is_continued:
                 commits |= await _commits_between(partition, before.end_offset, end_offset)
             else:
@@ -293,16 +292,12 @@ async def _commits_between(partition: Partition, offset: int, end_offset: int) -
     return commits
 
 
-async def _note_groups(response: RoundResponse, partition: Partition, offset: int, end_offset: int) -> None:
-    """Adds the progress that groups have stored between two offsets of __consumer_offsets to the response."""
+async def _note_queues(response: RoundResponse, partition: Partition, offset: int, end_offset: int) -> None:
+    """Adds the progress that queues have stored between two offsets of __consumer_offsets to the response."""
     queues = set()
-    async for key, value in _state_records(partition, offset, end_offset):
+    async for key, _ in _state_records(partition, offset, end_offset):
         with suppress(WireError):  # not every record is about progress
-            if not key.startswith(KEY_PREFIX):
-                place = parse_offset_key(key)
-                name = f"{place.topic}-{place.partition}"
-                response.consumed_offsets[name] = max(response.consumed_offsets[name], parse_offset_value(value).offset)
-            elif stored_key := parse_stored_key(key, with_updates=True):
+            if key.startswith(KEY_PREFIX) and (stored_key := parse_stored_key(key, with_updates=True)):
                 group_id, source = stored_key
                 queues.add((group_id, source.topic_id.bytes))
     for group_id, topic_id in sorted(queues):

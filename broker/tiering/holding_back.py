@@ -14,8 +14,8 @@ The reverse is not needed, because older progress only repeats jobs.
 Other ties are unknown, such as that between the input and the output of a program without transactions. So a round
 names the last *whole* round, which has held nothing back, and the sweep keeps that one.
 
-Groups may have consumed more of a partition than the round has. The round notes how much, and a restore leaves a gap up
-to there. Otherwise those groups would skip the new records that get these offsets.
+Groups may have consumed more of a partition than the round has. Their offsets are then in the gap that a restore
+leaves (rule 51).
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import QueueProgress, Round, RoundPartition, Tail, TiedPartitions
 from ..bucket.round_objects import decode_tail
 from ..bucket.store import Store
-from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from ..replication.leader_replica import PartitionKey
 
 
@@ -112,9 +111,7 @@ def with_tied(
     return held_back
 
 
-def repeat_held_back(
-    state: Round, image: MetadataImage, earlier: EarlierRound, consumed_offsets: Mapping[str, int]
-) -> MetadataImage:
+def repeat_held_back(state: Round, image: MetadataImage, earlier: EarlierRound) -> MetadataImage:
     """Gives the partitions in `state.held_back` their earlier entries. Returns the metadata with their earlier objects.
 
     A partition that is newer than the earlier round is empty.
@@ -132,9 +129,6 @@ def repeat_held_back(
         entry = entries.get(key) or state.partitions.add()
         entry.CopyFrom(earlier_entries.get(key) or RoundPartition(topic_id=key[0], partition=key[1]))
         entry.held_since_ms = entry.held_since_ms or earlier.state.time_ms
-        # A client can commit any number, and a restore must be able to fill the gap.
-        consumed_offset = min(consumed_offsets.get(name, 0), entry.end_offset + RELATIVE_OFFSET_MAX)
-        entry.consumed_offset = max(entry.consumed_offset, consumed_offset)
 
         remote_logs.pop(partition.topic_id_partition, None)
         if (record := earlier.image.remote_logs.get(partition.topic_id_partition)) is not None:

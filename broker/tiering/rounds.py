@@ -102,7 +102,6 @@ class _Ties(NamedTuple):
     earlier: EarlierRound
     sets: list[TiedPartitions]
     followers: dict[str, set[str]]  # by topic
-    consumed_offsets: dict[str, int]  # by partition
 
 
 class Rounds:
@@ -379,7 +378,7 @@ class Rounds:
             ties = ties or await self._list_ties(image, cut, obstacles)
             state.held_back.extend(with_tied(obstacles, ties.sets, ties.followers))
             _check_obstacles(state.held_back, cut)
-            image = repeat_held_back(state, image, ties.earlier, ties.consumed_offsets)
+            image = repeat_held_back(state, image, ties.earlier)
             if before is None:
                 pieces = held_back_pieces(self._bucket, state, ties.earlier.state)
                 state.tails.extend(await put_tails(self._bucket, state.number, pieces))
@@ -409,11 +408,9 @@ class Rounds:
 
         progress = [queue for response in responses for queue in response.progress]
         followers = queue_followers(progress, (earlier.image, image))
-        ties = _Ties(earlier, [*earlier.state.held_back, *delay_ties(image)], followers, {})
+        ties = _Ties(earlier, [*earlier.state.held_back, *delay_ties(image)], followers)
         for response in responses:
             ties.sets.extend(response.commits)
-            for name, offset in response.consumed_offsets.items():
-                ties.consumed_offsets[name] = max(offset, ties.consumed_offsets.get(name, 0))
         return ties
 
     async def _earlier_round(self, image: MetadataImage) -> EarlierRound:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Collection
 from contextlib import suppress
 
-from ...proto.errors import ErrorCode, KafkaError, NonEmptyGroupError
+from ...proto.errors import ErrorCode, GroupAuthorizationFailedError, KafkaError, NonEmptyGroupError
 from ...proto.identifiers import NONE_ID
 from ...proto.offset_gaps import OFFSET_GAPS, gaps_of, offset_after_gap, past_gaps, with_gap
 from ...proto.records.batch import gap_batches
@@ -39,10 +38,13 @@ async def leave_gap(admin: AsyncAdmin, topic: TopicInfo) -> GapsByPartition:
     return {partition: gaps_of(setting, partition.partition) for partition in partitions}
 
 
-async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded: Collection[str]) -> None:
-    """Moves the groups that had caught up to the ends of these gaps, so that Kafka's tools show no lag either."""
+async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded_prefix: str) -> None:
+    """Moves the groups that had caught up to the ends of these gaps, so that Kafka's tools show no lag either.
+
+    Queues need no move, because their lag comes from the brokers.
+    """
     for group in await admin.list_consumer_groups():
-        if group.type == SHARE or group.group_id in excluded:  # the lag of a queue comes from the brokers
+        if group.type == SHARE or group.group_id.startswith(excluded_prefix):
             continue
         moved = {}
         for partition, commit in (await admin.list_consumer_group_offsets(group.group_id)).items():
@@ -50,7 +52,7 @@ async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded: C
             if offset != commit.offset:
                 moved[partition] = OffsetAndMetadata(offset, commit.metadata)
         if moved:
-            with suppress(NonEmptyGroupError):  # its members pass the gap as they read
+            with suppress(NonEmptyGroupError, GroupAuthorizationFailedError):  # it then passes the gap as it reads
                 await admin.alter_consumer_group_offsets(group.group_id, moved)
 
 
