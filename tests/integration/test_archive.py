@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from harness.klamm_command import run_klamm
@@ -47,6 +48,7 @@ from klamm.proto.errors import (
     ClusterAuthorizationFailedError,
     SaslAuthenticationFailedError,
 )
+from klamm.proto.offset_gaps import OFFSET_GAPS
 
 pytestmark = pytest.mark.integration
 RULE = AccessControlEntry(
@@ -238,7 +240,7 @@ def test_limits_of_a_topic_do_not_keep_its_records_from_coming_back(source: str,
         assert said[0] == "strict: the replication factor is 1, not 3: the cluster has no more brokers"
         resource = ConfigResource(ConfigResourceType.TOPIC, "strict")
         entries = admin.describe_configs([resource])[resource]
-        assert {entry.name: entry.value for entry in entries if entry.source == "TOPIC"} == limits
+        assert {entry.name: entry.value for entry in entries if entry.source == "TOPIC"} == limits | {OFFSET_GAPS: ANY}
         with Consumer(bootstrap_servers=source) as consumer:
             partition = TopicPartition("strict", 0)
             while consumer.beginning_offsets([partition])[partition] < 2:  # until retention has deleted them
@@ -445,8 +447,8 @@ def test_a_topic_that_has_come_back_empty_gets_all_records(source: str, tmp_path
         admin.delete_topics(["large"])
         admin.create_topics([NewTopic("large", 1, 1, topic_configs={"retention.bytes": "1"})])
         assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
-        assert [each.offset for each in admin.list_offsets({("large", 0): -1}).values() if each] == [3]
-        assert own_settings(admin, "large") == limits
+        assert [gap.start for gap in admin.describe_topics(["large"])[0].partitions[0].gaps] == [3]
+        assert own_settings(admin, "large") == limits | {OFFSET_GAPS: ANY}
         admin.delete_topics(["large"])
 
 

@@ -165,7 +165,7 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     assert manifest is not None
     Archive(tmp_path).write(replace(manifest, topics=[replace(manifest.topics[0], settings={"retention.ms": "1"})]))
     assert asyncio.run(restore(tmp_path, ["aged"], bootstrap_servers=servers)).expired == ["aged"]
-    while [each.offset for each in admin.list_offsets({partition: -2}).values() if each] != [1]:
+    while [each.offset for each in admin.list_offsets({partition: -2}).values() if each] == [0]:
         time.sleep(0.02)
     admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "aged", {"retention.ms": "-1"})])
     assert "delete the topic, and restore it with" in said_by("restore", str(tmp_path), "-t", "aged", servers=servers)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Iterator
 from contextlib import redirect_stdout
 from io import StringIO
@@ -319,7 +320,8 @@ def test_a_backup_brings_schemas_back_after_compaction(shell: Shell) -> None:
         other("restore saved --topic saved")
         assert other.export() == shell.export()
         assert other.lines("consume saved -o :end") == [TEA]
-        assert f"with id {highest + 1}." in other("schemas register new gone.avsc")
+        (new_id,) = re.findall(r"with id (\d+)", other("schemas register new gone.avsc"))
+        assert int(new_id) > highest + 1_000_000  # past those that the backup may lack
         assert "Restored 0 records" in other("restore saved")
         cluster.stop_node("registry-1")
         other("topics delete _schemas")

@@ -271,6 +271,16 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
         assert (job.value, job.record.offset, job.delivery_count) == (b"failed", 2, 2)
     queue.wait_drained()
 
+    with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
+        admin.ensure_delays("mails")
+        producer.send("mails", b"after the gap", partition=0).get()
+        producer.send("mails", b"delayed", delay=0.1).get()
+    with worker() as consumer:
+        for value in (b"after the gap", b"delayed"):
+            with next(consumer) as job:
+                assert job.value == value
+    queue.wait_drained()
+
 
 def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topic(klamm: Kit) -> None:
     queue = klamm.queue("mailers", "mails")

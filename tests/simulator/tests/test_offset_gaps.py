@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncProducer, AsyncShareConsumer, NewTopic
+from klamm.client import AsyncAdmin, NewTopic
 from klamm.client.operations.archive.topic_restore import TopicRestore
 from klamm.proto.copies import COPY_OF
 from simulator.lone_client import simulate_client
@@ -116,32 +116,19 @@ def test_rule_51_compaction_passes_a_gap(tmp_path: Path) -> None:
     run(tmp_path, test, cleanup_policy="compact", segment_bytes="1024", min_cleanable_dirty_ratio="0.01")
 
 
-def test_rule_51_a_queue_passes_a_gap_and_does_not_count_it(tmp_path: Path) -> None:
+def test_rule_51_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
     async def test(me: Operator, _: ClusterWorld) -> None:
         async def lag() -> int | None:
             return (await me.admin.list_share_group_offsets("workers"))[ORDERS].lag
 
         await me.admin.alter_share_group_offsets("workers", {ORDERS: 0})
-        await me.admin.alter_share_group_offsets("idle", {ORDERS: 0})
         await me.write([0])
         await me.back_up_and_delete()
         await me.restore()
         assert await lag() == 1
         await me.write([1])
         assert await lag() == 2
-        await me.admin.ensure_delays("orders")
-        async with AsyncProducer(**me.settings) as producer:
-            await producer.send_and_wait("orders", b"", b"2", delay=1)
-
-        keys = []
-        async with AsyncShareConsumer("orders", group_id="workers", **me.settings) as worker:
-            while len(keys) < 3:
-                if job := await worker.poll(1_000):
-                    async with job:
-                        keys.append(job.record.key)
-        assert (keys, await lag()) == ([b"0", b"1", b"2"], 0)
-
         await me.admin.delete_records({ORDERS: -1})
-        assert (await me.admin.list_share_group_offsets("idle"))[ORDERS].deleted == 3
+        assert (await me.admin.list_share_group_offsets("workers"))[ORDERS].deleted == 2
 
     run(tmp_path, test)

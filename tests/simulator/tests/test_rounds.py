@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import ANY, AsyncMock, Mock
 
 import pytest
 from klamm.broker.bucket.round_objects import round_names
@@ -31,7 +31,7 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restore import _describe
 from klamm.deploy.node.restoring import take_over
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.offset_gaps import Gaps
+from klamm.proto.offset_gaps import OFFSET_GAPS, Gaps
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.rounds_pb2 import RoundResponse
 from simulator.schedule import AUTHORIZER
@@ -200,7 +200,7 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
         new = rounds_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
         assert (new.image.scram_credentials, new.image.quotas) == (old.image.scram_credentials, old.image.quotas)
-        assert new.image.topic_overrides("t") == {"retention.ms": "123456789"}
+        assert new.image.topic_overrides("t") == {"retention.ms": "123456789", OFFSET_GAPS: ANY}
         assert new.image.secret not in (b"", old.image.secret)
 
     run(scenario)

@@ -36,6 +36,7 @@ async def streams(test: CoordinatorUnderTest) -> int:
 
 
 async def list_gap(test: CoordinatorUnderTest, end: int) -> None:
+    test.on_command = lambda: list_gap(test, end)  # a refresh of the metadata must not drop the setting
     old = test.image
     setting = config_record(CONFIG_RESOURCE_TOPIC, "t", OFFSET_GAPS, with_gap("", [0], end))
     test.image = old.replay([setting], old.end_offset)
