@@ -140,7 +140,9 @@ def _sizes_of(source: Source, pair: Pair, config: TopicConfig, disk_sizes: _Size
         return 0, 0
     partitions = [TopicPartition(pair.name, number) for number in range(pair.source.partitions)]
     source_config = TopicConfig.resolve(pair.source.settings)
-    history: _Sizes = history_sizes(source, partitions) if source_config.tiered and not pair.source.error else {}
+    history: _Sizes = {}
+    if source_config.tiered and not pair.source.error:
+        history = history_sizes(source, partitions, source_config.klamm_offset_gaps)
     size_bytes = 0
     replica_bytes = 0
     for partition in partitions:
