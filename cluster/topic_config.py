@@ -154,8 +154,8 @@ class TopicConfig:
         TOPIC_IDS,
         PRINTABLE_TEXT,
         default="",
-        doc="The id of the topic, followed by those of the topics that it was copied from. `klamm migrate copy` sets "
-        "it, so that `klamm sink` can continue its table after a promotion.",
+        doc="The id of the topic, followed by those of the topics that it was copied from. `klamm migrate copy` and "
+        "`klamm restore` set it, so that `klamm sink` can continue its table.",
     )
     klamm_offset_gaps: str = _topic_setting(
         OFFSET_GAPS,

@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final, TypeVar
 
-from ....proto.copies import COPY_OF, RESTORE_PREFIX, TOPIC_IDS
+from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
@@ -404,8 +404,8 @@ async def _offsets(
 
 
 def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:
-    """Returns the settings that have this source, without secrets and those of moves and copies."""
-    own = (entry for entry in entries if entry.source == source and entry.name not in (COPY_OF, TOPIC_IDS))
+    """Returns the settings that have this source, without secrets and those of moves and copies in progress."""
+    own = (entry for entry in entries if entry.source == source and entry.name != COPY_OF)
     return {entry.name: entry.value for entry in own if _THROTTLED not in entry.name and not entry.is_sensitive}
 
 

@@ -9,9 +9,15 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from ....proto.copies import COPY_OF, RESTORE_PREFIX
+from ....proto.copies import COPY_OF, RESTORE_PREFIX, TOPIC_IDS, topic_ids_of_copy
 from ....proto.delays import INBOX_SUFFIX
-from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError, PolicyViolationError
+from ....proto.errors import (
+    ClusterAuthorizationFailedError,
+    InvalidConfigurationError,
+    KafkaConfigurationError,
+    KafkaError,
+    PolicyViolationError,
+)
 from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.offset_gaps import OFFSET_GAPS, offset_before, offsets_between
 from ....proto.records.batch import OFFSET_DELTA_MAX, filler, set_offset_and_epoch
@@ -94,6 +100,7 @@ class TopicRestore:
     async def run(self, there: TopicInfo | None, settings: dict[str, str], replication_factor: int) -> int:
         """Makes the topic a copy with these settings, fills it, and opens it. Returns the number of new records."""
         name = self._topic.name
+        settings = {key: value for key, value in settings.items() if key != TOPIC_IDS}
         as_copy = {COPY_OF: self._source}
         is_new = there is None
         if there is None:
@@ -118,6 +125,7 @@ class TopicRestore:
         batch_bytes = min(_BATCH_BYTES, int(limits["max.message.bytes"]), int(limits["segment.bytes"]))
         counts = [await self._fill(partition, there.topic_id, batch_bytes) for partition in self.logs]
         self.gaps = await leave_gap(self._admin, there)
+        await self._store_topic_ids(there)
         await self._alter({COPY_OF: None})
         return sum(counts)
 
@@ -196,6 +204,12 @@ class TopicRestore:
                 return await self._admin.append_copy(partition, topic_id, -1)
             await asyncio.sleep(0.1)
         raise KafkaError(f"the leader of {partition} does not know that it is being restored; run this again")
+
+    async def _store_topic_ids(self, there: TopicInfo) -> None:
+        """Notes that the topic continues the offsets of the saved one, so that a sink can continue its table."""
+        topic_ids = topic_ids_of_copy(str(there.topic_id), self._topic.topic_id, self._topic.settings)
+        with suppress(InvalidConfigurationError):  # the cluster is not fully upgraded; a sink then refuses to go on
+            await self._alter({TOPIC_IDS: topic_ids})
 
     async def _alter(self, settings: Mapping[str, str | None]) -> None:
         await self._admin.alter_configs([ConfigResource("TOPIC", self._topic.name, settings)])
