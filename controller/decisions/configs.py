@@ -131,11 +131,11 @@ class KeyCheck:
         self._group_keys = dict(GROUP_CONFIG_KEYS)
         if metadata_version < QUEUE_TOPICS_VERSION:
             del self._group_keys[QUEUE_TOPICS]
-        if metadata_version < OFFSET_GAPS_VERSION:
-            del self._topic_keys[OFFSET_GAPS]
         self._topic_keys = dict(TOPIC_CONFIG_KEYS)
         if metadata_version < TOPIC_IDS_VERSION:
             del self._topic_keys[TOPIC_IDS]
+        if metadata_version < OFFSET_GAPS_VERSION:
+            del self._topic_keys[OFFSET_GAPS]
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
