@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ..client.operations.partitions import gaps_by_partition
 from ..client.operations.units import size_text
 from ..client.structs import LATEST, NewTopic
 from ..cluster.topic_config import TopicConfig
@@ -12,6 +13,7 @@ from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.copy_notes import LAG_MS_MAX, NO_COPIER, Note, lag_ms, state_and_problem
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
+from ..proto.offset_gaps import offsets_between
 from .groups import behind
 from .history_size import history_sizes
 from .rights import acls_of, missing_quotas
@@ -230,7 +232,11 @@ def _status_of(
 
     notes = [all_notes.get(partition, Note()) for partition in topic.partitions]
     reached = topic.promoted_at if topic.is_promoted else ends
-    lag = sum(max(0, source_ends.get(partition, 0) - reached.get(partition, 0)) for partition in topic.partitions)
+    # The source may have records in the gap that a promotion has left.
+    gaps = {} if topic.is_promoted else gaps_by_partition(topic.info.partitions)
+    lag = sum(
+        offsets_between(reached.get(name, 0), source_ends.get(name, 0), gaps.get(name, ())) for name in topic.partitions
+    )
     lost = sum(note.lost for note in notes)
     if topic.is_promoted:
         problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?" if lag else ""

@@ -18,6 +18,7 @@ from ..proto.copy_notes import Note
 from ..proto.delays import BINDING
 from ..proto.errors import KafkaError, OffsetNotAvailableError, OffsetOutOfRangeError, UnsupportedForMessageFormatError
 from ..proto.identifiers import NONE_ID, TopicPartition
+from ..proto.offset_gaps import OFFSET_GAPS, Gaps, gaps_of, offsets_between
 from ..proto.records.batch import MAGIC_V2, RecordBatchHeader, batches
 from .comparison import difference, is_same_batch
 from .source import RETRY_S, Fetched, Position
@@ -65,6 +66,11 @@ class PartitionCopy:
         self._is_checked = False  # the last copied batch is still the source's
         self._complete_ms = note.caught_up_ms  # no tombstone or marker from before this time was missed
         self._has_gaps = True  # since then; an earlier copier may have seen some
+
+    @property
+    def source_gaps(self) -> Gaps:
+        """The offsets that restores of the source have left unused."""
+        return gaps_of(self.settings.get(OFFSET_GAPS, ""), self.name.partition)
 
     def has_failed_for(self, seconds: float) -> bool:
         """Returns True if all attempts have failed for this long, or if a retry will not help."""
@@ -142,8 +148,10 @@ class PartitionCopy:
 
         new_batches = [_Batch(position, header) for position, header in batches(data)]
         if new_batches and not self._is_checked:
-            if new_batches[0].header.base_offset < self.end:  # otherwise compaction has removed it
+            if new_batches[0].header.base_offset < self.end:
                 self._check_last(new_batches.pop(0).header)
+            else:
+                self._check_not_lost()
             self._is_checked = True
 
         if (start := max(source.start, self._source_start)) > self.reached:
@@ -192,8 +200,8 @@ class PartitionCopy:
             if not old_end:  # what was deleted before the copy began does not count as lost
                 self.start = start
             elif not self.settings.get(BINDING):  # delayed records have only moved on
-                self.note.lost += self._source_start - old_end
-        self.copied += max(0, self.end - start)
+                self.note.lost += offsets_between(old_end, self._source_start, self.source_gaps)
+        self.copied += offsets_between(start, self.end, self.source_gaps)
         return self._has_resumed
 
     def _check_last(self, theirs: RecordBatchHeader) -> None:
@@ -206,6 +214,14 @@ class PartitionCopy:
         if theirs.next_offset != self.end or not is_same:
             raise _DivergedError(f"the source has lost records, and now has others at offset {self.end - 1}")
         self._epoch = theirs.partition_leader_epoch
+
+    def _check_not_lost(self) -> None:
+        """Checks that the source lacks the last copied batch because of compaction, and not because of a restore."""
+        for gap in self.source_gaps:
+            if self.end - 1 in gap:
+                records = self._migration.target.read(self.name, self.end - 1, committed=False).records
+                if any(header.record_count for _, header in batches(records)):
+                    raise _DivergedError(f"the source has lost its records from offset {gap.start} on")
 
     def _find_range(self) -> None:
         """Asks which offsets the source has, after a fetch was out of range."""

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from urllib.request import Request, urlopen
 
@@ -136,6 +137,21 @@ def test_rule_51_a_restored_registry_gives_no_id_or_version_again() -> None:
             assert register(cluster, "refund") == (2, 2)
         assert min(register(cluster, "payment")) > 2
         assert register(cluster, "kept") == (1, 1)
+
+
+def test_a_standby_that_has_records_in_the_gap_of_its_restored_primary_stops() -> None:
+    with ExitStack() as stack:
+        primary = stack.enter_context(LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS))
+        standby = stack.enter_context(LocalCluster(1, 1, combined=True))
+        copy = partial(
+            migrate, "copy", "--once", source=primary.kafka_bootstrap_servers, target=standby.bootstrap_servers
+        )
+        send(primary, "kept", 4)
+        with lost_seconds(primary):
+            send(primary, "lost", 2)
+            copy()
+        stopped = copy(exit_code=1)
+        assert "--again" in stopped.stdout + stopped.stderr
 
 
 def test_rule_51_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> None:
