@@ -161,9 +161,7 @@ class BrokerComponents:
         self.metrics.budgets.append(self.tiering.downloads.memory)
         self.metrics.bucket_families = partial(bucket_families, self.tiering)
         for services in self.grpc_services.values():
-            services.broker.describe_bucket = partial(
-                describe_bucket, self.tiering, self._config.bucket.url or "", self.image
-            )
+            services.broker.describe_bucket = partial(describe_bucket, self.tiering, self._config.bucket, self.image)
 
     def _build_lifecycle(self) -> None:
         config = self._config

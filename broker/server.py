@@ -249,7 +249,7 @@ class BrokerServer:
         self._grpc.health.set_serving(True)
         components.stall_watch.start()
         if components.tiering is not None:
-            components.tiering.start()
+            await components.tiering.start()
         components.lifecycle.ready_to_unfence()
 
     async def _watch_connections(self) -> None:

@@ -123,6 +123,12 @@ def restore(
     lists: Annotated[
         bool, _for_bucket("Only show the clusters and the times of their rounds.", None, "--list")
     ] = False,
+    check: Annotated[
+        bool, _for_bucket("Only read the newest round, and exit with 1 unless it is complete.", None, "--check")
+    ] = False,
+    rehearse: Annotated[
+        bool, _for_bucket("Restore a copy that never writes to the bucket. Read-only keys suffice.", None, "--rehearse")
+    ] = False,
     leave_out: Annotated[
         list[str] | None, _for_bucket("A topic whose damaged objects stop the restore. Can be repeated.", "TOPIC")
     ] = None,
@@ -173,7 +179,7 @@ def restore(
     """
     ports = (broker_port, controller_port, kafka_port, http_port)
     if "://" not in source:
-        bucket_options = (at, cluster, lists, leave_out, take_over, take_over_for, join, old_is_down)
+        bucket_options = (at, cluster, lists, check, rehearse, leave_out, take_over, take_over_for, join, old_is_down)
         node_options = (config, broker, brokers, secure is not None, setting, testing)
         if any(bucket_options) or any(node_options) or workers or any(ports):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
@@ -182,6 +188,10 @@ def restore(
         return
     if topics or keep_records or with_rights or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
+    if sum((lists, check, rehearse, take_over or bool(take_over_for))) > 1:
+        fail("choose one of --list, --check, --rehearse and --take-over", code=2)
+    if check and (leave_out or join):
+        fail("--check reads a whole round; choose it with --cluster and --at", code=2)
     check_operating_system()
     if config and any(ports):
         fail("the files of --config have the ports of their nodes; the port options are for a local cluster", code=2)
@@ -200,13 +210,15 @@ def restore(
         other_worker_count=workers,
         join=join,
         list_only=lists,
+        check_only=check,
+        is_rehearsal=rehearse,
         take_over=take_over,
         take_over_for=take_over_for,
         old_is_down=old_is_down,
         is_testing=testing,
         allows_open=secure is False,
     )
-    if config or lists or take_over_for:
+    if config or lists or check or take_over_for:
         raise typer.Exit(run_restore(options))
     if broker or workers or join:
         fail("name the files of the nodes on this machine with --config", code=2)

@@ -10,11 +10,12 @@ from pathlib import Path
 import typer
 
 from ..deploy.machine.errors import DeployError
-from ..deploy.machine.layout import ClusterLayout, check_new_folder
+from ..deploy.machine.layout import BUCKET_FOLDER, ClusterLayout, check_new_folder
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.removal import check_no_nodes, remove
 from ..deploy.machine.restoring import prepare_restore
 from ..deploy.machine.security_files import ADMIN, APP, authority_path, first_users, user_folder
+from ..deploy.machine.settings import REHEARSAL_DIR
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
 from ..deploy.node.restore import LoginsNeededError, RestoreOptions, run_restore
 from ..proto.bucket_url import BucketUrl
@@ -39,6 +40,10 @@ def restore_local_cluster(options: RestoreOptions, folder: Path, wanted: UpOptio
 
 def _restore(options: RestoreOptions, folder: Path, wanted: UpOptions) -> None:
     settings = list(options.bucket_settings)
+    if options.is_rehearsal:
+        if (folder / BUCKET_FOLDER).exists() and not exists(folder):  # `klamm clean` would delete it with the rehearsal
+            fail(f"{folder} has the bucket of another cluster; choose another --folder", code=2)
+        settings.append(f"{REHEARSAL_DIR}={folder.resolve() / BUCKET_FOLDER}")
     with _local_cluster(options.url, folder, wanted, settings) as layout:
         options = replace(
             options,
@@ -84,7 +89,7 @@ def _local_cluster(url: str, folder: Path, wanted: UpOptions, settings: list[str
             yield cluster.layout
         except BaseException:
             if is_new:  # it would keep a wrong URL or setting for good
-                remove(folder, keeps_bucket=True)
+                remove(folder, keeps_bucket=not cluster.layout.is_rehearsal)
             raise
 
 

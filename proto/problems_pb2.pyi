@@ -86,6 +86,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
     JOBS_EXPIRE: _ProblemKind.ValueType  # 58
     """retention has deleted jobs of a share group before they were done, or will soon"""
+    HISTORY_PINNED: _ProblemKind.ValueType  # 59
+    """the bucket keeps records of tiered topics for a cluster that was restored from this one"""
     OPEN_TO_CLIENTS: _ProblemKind.ValueType  # 61
     """other machines reach a listener at which clients need no login"""
     OPEN_TO_NODES: _ProblemKind.ValueType  # 62
@@ -169,6 +171,8 @@ DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
 """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
 JOBS_EXPIRE: ProblemKind.ValueType  # 58
 """retention has deleted jobs of a share group before they were done, or will soon"""
+HISTORY_PINNED: ProblemKind.ValueType  # 59
+"""the bucket keeps records of tiered topics for a cluster that was restored from this one"""
 OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61
 """other machines reach a listener at which clients need no login"""
 OPEN_TO_NODES: ProblemKind.ValueType  # 62

@@ -368,10 +368,13 @@ class RoundResponse(_message.Message):
     COMMITS_FIELD_NUMBER: _builtins.int
     HAS_TIES_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
+    DAMAGE_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
     """of the starts and ends of its partitions, which shows whether any has moved"""
     has_ties: _builtins.bool
     """LIST_TIES: false from a release that does not know this step"""
+    damage: _builtins.str
+    """PREPARE: why the round's metadata may name objects that cannot be read"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundPartition]: ...
     @_builtins.property
@@ -398,10 +401,11 @@ class RoundResponse(_message.Message):
         commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
         has_ties: _builtins.bool = ...,
         progress: _abc.Iterable[Global___QueueProgress] | None = ...,
+        damage: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -481,6 +485,26 @@ class RestorePlan(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class EarlierAncestorsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ROUND_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     OLD_CLUSTER_ID_FIELD_NUMBER: _builtins.int
@@ -488,6 +512,7 @@ class RestorePlan(_message.Message):
     WORKERS_FIELD_NUMBER: _builtins.int
     NEWEST_NUMBER_FIELD_NUMBER: _builtins.int
     RESTORED_MS_FIELD_NUMBER: _builtins.int
+    EARLIER_ANCESTORS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     old_cluster_id: _builtins.str
     newest_number: _builtins.int
@@ -504,6 +529,10 @@ class RestorePlan(_message.Message):
     def workers(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
         """the broker of each further worker, by the worker's id"""
 
+    @_builtins.property
+    def earlier_ancestors(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """the clusters that the old one descends from, each with such a number"""
+
     def __init__(
         self,
         *,
@@ -514,10 +543,11 @@ class RestorePlan(_message.Message):
         workers: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
         newest_number: _builtins.int = ...,
         restored_ms: _builtins.int = ...,
+        earlier_ancestors: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["round", b"round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "earlier_ancestors", b"earlier_ancestors", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

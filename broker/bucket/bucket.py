@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
+from typing import Final
 
 from ...cluster.invariant import invariant
 from ...cluster.process.file_system import FileSystem
@@ -13,11 +14,23 @@ from ...proto.bucket_url import BucketUrl
 from ...proto.records.batch import Buffer
 from .config import BucketConfig
 from .folder_store import FolderStore
+from .objects import cluster_of
+from .rehearsal_store import RehearsalStore
+from .round_objects import REPLACED
 from .store import BucketError, Listed, MissingObjectError, Store
+
+WAS_REPLACED: Final = "this cluster was replaced by one that was restored from its bucket with --take-over"
 
 
 def open_store(config: BucketConfig, file_system: FileSystem) -> Store:
     """Opens the store that the configuration names. Call it in the process that uses the store."""
+    store = _open_url(config, file_system)
+    if config.rehearsal_folder:
+        return RehearsalStore(store, FolderStore(file_system, config.rehearsal_folder, config.request_timeout_ms))
+    return store
+
+
+def _open_url(config: BucketConfig, file_system: FileSystem) -> Store:
     assert config.url is not None
     url = BucketUrl.parse(config.url)
     if url.scheme == "file":
@@ -40,6 +53,8 @@ class Bucket:
         self.marker = ""
         """The key of an object that the cluster's bucket has. `BucketCheck` sets it, and uses the following ones."""
         self.refusal = ""  # why this bucket is not known to be the cluster's
+        self.marker_losses = 0  # how often the marker was found missing; other objects may have gone with it
+        self.is_replaced = False
         self.failed_key = ""  # of the last get that has failed
         self.was_checked = asyncio.Event()
         self.was_checked.set()
@@ -82,15 +97,29 @@ class Bucket:
 
         :raises BucketError: the bucket is unavailable, or not the cluster's.
         """
-        try:
-            if self.marker:
-                await self.store.get(self.marker)
-        except MissingObjectError:
+        if not self.marker or await self._has(self.marker):
+            self.is_replaced = False
+            return
+        self.is_replaced = await self._has(self.prefix + REPLACED)
+        is_inherited = not self.marker.startswith(self.prefix)
+        if self.is_replaced:
+            self.refusal = WAS_REPLACED
+        elif is_inherited and await self._has(f"{cluster_of(self.marker)}/{REPLACED}"):
+            return
+        else:
             self.refusal = (
                 f"the marker {self.marker} is missing, so this is another bucket than the cluster's, or it was "
                 "emptied; give all brokers the same remote.log.storage.url, or put the objects back"
             )
-            raise BucketError(self.refusal) from None
+        self.marker_losses += 1
+        raise BucketError(self.refusal)
+
+    async def _has(self, key: str) -> bool:
+        try:
+            await self.store.get(key)
+        except MissingObjectError:
+            return False
+        return True
 
     async def require_own(self) -> None:
         """Waits for the first check.

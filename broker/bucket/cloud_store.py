@@ -41,6 +41,7 @@ _HINTS: Final = {
     "403": "; check the keys, their rights and this machine's clock",
     "404": "; check remote.log.storage.url, and create the bucket",
 }
+_OBJECT_LOCK_HINT: Final = "; a bucket with Object Lock needs AWS_CHECKSUM_ALGORITHM=sha256 beside the keys"
 
 
 class CloudStore:
@@ -167,7 +168,9 @@ class CloudStore:
         if status := _status(text):
             match = re.search(r"<Code>([A-Za-z]{1,40})<", text)
             code = match[1] if match else ""
-            return f"{server} has answered {status} {code}".rstrip() + _HINTS.get(status, "")
+            lacks_checksum = status == "400" and re.search("Object Lock|Content-MD5", text, re.IGNORECASE)
+            hint = _OBJECT_LOCK_HINT if lacks_checksum else _HINTS.get(status, "")
+            return f"{server} has answered {status} {code}".rstrip() + hint
         if flaw := re.search(r"InvalidCertificate\(\s*(\w+)", text):
             return f"{server} has no valid certificate: {flaw[1]}; see remote.log.storage.ssl.truststore.location"
         cause = re.findall(r'(?:message: "|error: "|kind: )([A-Za-z :]+)', text)

@@ -11,6 +11,7 @@ from ...cluster.settings.setting import setting
 from ...proto.bucket_url import BucketUrl
 
 ALLOW_HTTP: Final = "remote.log.storage.allow.http"
+REHEARSAL_DIR: Final = "remote.log.storage.rehearsal.dir"
 
 
 def _parse_url(text: str) -> str | None:
@@ -60,6 +61,13 @@ class BucketConfig:
         parse_text,
         "A file with the bucket's keys, in lines such as `AWS_ACCESS_KEY_ID=...`. Without it, they come from the "
         "environment or from the role of the machine.",
+    )
+    rehearsal_folder: str | None = setting(
+        REHEARSAL_DIR,
+        None,
+        parse_text,
+        "For a rehearsed restore: the cluster only reads the bucket, and keeps its own objects in this folder, which "
+        "all brokers must share. `klamm restore --rehearse` sets it.",
     )
     request_timeout_ms: int = setting(
         "remote.log.storage.request.timeout.ms",

@@ -63,6 +63,11 @@ class Name(NamedTuple):
         )
 
 
+def cluster_of(key: str) -> str:
+    """Returns the id of the cluster below whose prefix a key is."""
+    return key.partition("/")[0]
+
+
 def folder_of(prefix: str, partition: TopicIdPartition) -> str:
     """Returns what the keys of a partition's objects begin with."""
     return f"{prefix}{LOGS}{partition.topic_id.hex}/{partition.partition}/"

@@ -3,7 +3,10 @@
 CLUSTER/rounds/round-NUMBER-TIME-KIND     a `Round`. A `full` one needs no tail of an earlier round
 CLUSTER/rounds/tail-NUMBER-RANDOM         a `Tail`
 CLUSTER/rounds/restored-from-OLD          the `RestorePlan` by which this cluster was made
-CLUSTER/rounds/owns-OLD                   it has taken over that cluster, and deletes below its prefix
+CLUSTER/rounds/owns-OLD                   it has taken over that cluster, at the time in milliseconds that this holds
+CLUSTER/rounds/pinned-by-NEW              that cluster reads the history of its tiered topics here
+CLUSTER/markers/BROKER/RANDOM             the brokers recognize their bucket by one of these
+CLUSTER/replaced                          another cluster has taken over; this stays for good, in place of the marker
 """
 
 from __future__ import annotations
@@ -27,6 +30,9 @@ from .store import DamagedObjectError
 ROUNDS: Final = "rounds/"
 RESTORED_FROM: Final = f"{ROUNDS}restored-from-"
 OWNS: Final = f"{ROUNDS}owns-"
+PINNED_BY: Final = f"{ROUNDS}pinned-by-"
+MARKERS: Final = "markers/"
+REPLACED: Final = "replaced"
 _ROUND: Final = re.compile(rf"(?P<cluster_id>[^/]+)/{ROUNDS}round-(?P<number>\d+)-(?P<time_ms>\d+)-(?P<kind>full|next)")
 _TAIL: Final = re.compile(rf"[^/]+/{ROUNDS}tail-(?P<number>\d+)-[0-9a-f]+")
 _GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS
@@ -69,7 +75,7 @@ def round_of_tail(key: str) -> int | None:
 
 
 def named_clusters(keys: Iterable[str], cluster_id: str, kind: str) -> list[str]:
-    """Returns the old clusters that the objects of the kind `RESTORED_FROM` or `OWNS` name."""
+    """Returns the clusters that the objects of the kind `RESTORED_FROM`, `OWNS` or `PINNED_BY` name."""
     prefix = f"{cluster_id}/{kind}"
     return sorted(key.removeprefix(prefix) for key in keys if key.startswith(prefix))
 

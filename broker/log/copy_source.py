@@ -12,6 +12,7 @@ from .partition_log import PartitionLog
 from .producers.open_transactions import AbortMarker
 from .producers.producer_snapshots import replay_up_to
 from .producers.producer_state import ProducerStates
+from .segments.segment import Segment
 
 
 class LogChangedError(KafkaError):
@@ -23,11 +24,27 @@ def position_of(log: PartitionLog, offset: int) -> int:
 
     :raises KafkaStorageError: the disk failed.
     """
+    segment, position = _locate(log, offset)
+    return position if segment is log.segments.containing(offset) else 0
+
+
+def bytes_from(log: PartitionLog, offset: int) -> int:
+    """Returns the size of the batch with `offset` and of all later ones.
+
+    :raises KafkaStorageError: the disk failed.
+    """
+    if offset >= log.log_end_offset:
+        return 0
+    first, position = _locate(log, offset)
+    return sum(segment.size for segment in log.segments.from_offset(first.base_offset)) - position
+
+
+def _locate(log: PartitionLog, offset: int) -> tuple[Segment, int]:
     try:
         segment, position, _ = log.internals.reader.locate(offset)
     except (OSError, CorruptFileError) as error:
         raise log.storage.error(f"cannot find offset {offset}", error) from error
-    return position if segment is log.segments.containing(offset) else 0
+    return segment, position
 
 
 def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes: int) -> Buffer:

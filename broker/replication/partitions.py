@@ -101,6 +101,7 @@ class Partitions:
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
         self.on_created: Callable[[Partition], None] = lambda _: None
+        self.write_refusal = ""  # why no client may append to any partition
         self.traffic: Final = Traffic()
         self.leaderless: Final = LeaderlessLogs(self.by_key)
         self.problems: Final = ReplicaProblems(broker_id, clock)

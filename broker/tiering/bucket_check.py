@@ -4,6 +4,8 @@ A *probe* puts a small object, reads it, lists it and deletes it. It runs at the
 failed. The first probe of a cluster is kept as its *marker*, whose key the controllers commit. A bucket is the
 cluster's if it has that object, so each broker reads it every few seconds. A restored cluster inherits the marker of
 the old one: it must see that, and then commits one below its own prefix.
+
+A take-over replaces the old cluster's marker with a notice. A broker that finds it refuses its producers' records.
 """
 
 from __future__ import annotations
@@ -15,13 +17,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from ...cluster.problems import Problems
 from ...proto.command_pb2 import Command, SetBucketMarkerCommand
-from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
+from ...proto.identifiers import NONE_ID, BrokerEpoch
 from ...proto.problems_pb2 import ProblemKind
-from ..bucket.bucket import Bucket
+from ..bucket.bucket import WAS_REPLACED, Bucket
+from ..bucket.round_objects import MARKERS
 from ..bucket.store import BucketError, MissingObjectError
 from ..membership.metadata_follower import MetadataFollower
+from ..replication.partitions import Partitions
 from ..replication.streams.command_sender import Submit
 
 logger = logging.getLogger(__name__)
@@ -35,6 +38,10 @@ _FAILURES_MAX: Final = 3
 _TIDY_AFTER: Final = 30
 """Probes are deleted again this many checks after the last one, whose put may have landed late."""
 _CONTENT: Final = b"Klamm's brokers recognize their bucket by this object. Do not delete it.\n"
+_REPLACED_MESSAGE: Final = (
+    f"The broker refuses writes, because {WAS_REPLACED}. Point all clients at the new cluster. Read what you still "
+    "need from this one, and then stop it."
+)
 
 
 class BucketCheck:
@@ -46,19 +53,19 @@ class BucketCheck:
     def __init__(
         self,
         bucket: Bucket,
-        broker_id: BrokerId,
+        partitions: Partitions,
         broker_epoch: Callable[[], BrokerEpoch],
         metadata: MetadataFollower,
         submit: Submit,
-        problems: Problems,
     ) -> None:
         self._bucket = bucket
-        self._broker_id = broker_id
+        self._partitions = partitions
+        self._broker_id = partitions.broker_id
         self._broker_epoch = broker_epoch
         self._metadata = metadata
         self._submit = submit
-        self._problems = problems
-        self._folder = f"{bucket.prefix}markers/{broker_id}/"
+        self._problems = partitions.problems
+        self._folder = f"{bucket.prefix}{MARKERS}{self._broker_id}/"
         self._probed_errors = -1  # how many calls had failed before the last probe that has passed
         self._checks = 0  # since then; -1 while a probe has not passed
         self._reported = ""
@@ -157,12 +164,17 @@ class BucketCheck:
             timer.cancel()
 
     def _report(self, reason: str) -> None:
+        is_replaced = self._bucket.is_replaced
+        self._partitions.write_refusal = WAS_REPLACED if is_replaced else ""
+        reason = self._partitions.write_refusal or reason
         if reason == self._reported:
             return
         self._reported = reason
         if reason:
             logger.error("bucket_unavailable reason=%s", reason)
             message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
+            if is_replaced:
+                message = _REPLACED_MESSAGE
             self._problems.report("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE, message)
         else:
             logger.info("bucket_available")

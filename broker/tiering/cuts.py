@@ -37,7 +37,7 @@ from ..bucket.round_objects import tail_key
 from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
-from ..log.copy_source import position_of, read_also_hidden
+from ..log.copy_source import bytes_from, read_also_hidden
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
@@ -255,19 +255,12 @@ class Cuts:
             return
         if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
             uploader.is_flush_wanted = True
-        size_bytes = _bytes_from(partition, offset)
-        unstable_bytes = _bytes_from(partition, max(offset, partition.last_stable_offset))
+        size_bytes = bytes_from(log, offset)
+        unstable_bytes = bytes_from(log, max(offset, partition.last_stable_offset))
         if size_bytes - unstable_bytes > 2 * BACKLOG_BYTES_MAX:
             raise RoundError("it waits for the upload of its older records")
         if size_bytes > TAIL_BYTES_MAX:
             raise RoundError(f"{unstable_bytes >> 20} MiB wait for the end of an open transaction")
-
-
-def _bytes_from(partition: Partition, offset: int) -> int:
-    log = partition.log
-    if offset >= log.log_end_offset:
-        return 0
-    return sum(segment.size for segment in log.segments.from_offset(offset)) - position_of(log, offset)
 
 
 def _partition_names(state: TransactionMetadata) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.monitoring.metrics import Family, Sample, counter, gauge, label
 from ...proto.broker_pb2 import BucketDescription
 from ...proto.identifiers import NONE_ID
+from ..bucket.config import BucketConfig
 from .tiering import Tiering
 
 _PREFIX: Final = "kafka_server_brokertopicmetrics_remote"
@@ -26,12 +27,13 @@ _COUNTERS: Final = (
 )
 
 
-def describe_bucket(tiering: Tiering, url: str, image: Callable[[], MetadataImage]) -> BucketDescription:
+def describe_bucket(tiering: Tiering, config: BucketConfig, image: Callable[[], MetadataImage]) -> BucketDescription:
     """Describes the bucket for the status.
 
     The size is that of the whole cluster, which every broker has in its metadata.
     """
     size_bytes = sum(record.size_bytes for record in image().remote_logs.values())
+    url = f"file://{config.rehearsal_folder}" if config.rehearsal_folder else config.url or ""
     return BucketDescription(url=url, size_bytes=size_bytes, restorable_age_ms=_restorable_age_ms(tiering))
 
 

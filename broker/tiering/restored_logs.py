@@ -43,9 +43,12 @@ _FENCING_EPOCH: Final = ProducerEpoch(PRODUCER_EPOCH_MAX)
 
 
 class RestoredPartition:
-    """The replicas of one partition that are on this machine."""
+    """The replicas of one partition that are on this machine. Without any, its records are only read and checked."""
 
-    def __init__(self, entry: RoundPartition, record: RemoteLogRecord, logs: Sequence[PartitionLog]) -> None:
+    def __init__(
+        self, topic: str, entry: RoundPartition, record: RemoteLogRecord, logs: Sequence[PartitionLog]
+    ) -> None:
+        self.name = f"{topic}-{entry.partition}"
         self.entry = entry
         self.record = record
         self.logs = logs
@@ -138,10 +141,10 @@ class RestoredPartition:
         try:
             yield
         except UnreadableObjectError as error:
-            raise type(error)(f"{self.logs[0].topic_partition}: {error}") from None
+            raise type(error)(f"{self.name}: {error}") from None
 
     def _incomplete(self) -> DamagedObjectError:
-        return DamagedObjectError(f"nothing has offset {self.complete_below} of {self.logs[0].topic_partition}")
+        return DamagedObjectError(f"nothing has offset {self.complete_below} of {self.name}")
 
 
 async def write_logs(

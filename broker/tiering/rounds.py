@@ -69,6 +69,7 @@ from .holding_back import (
     topic_of,
     with_tied,
 )
+from .inventory import Inventory
 
 logger = logging.getLogger(__name__)
 
@@ -113,6 +114,7 @@ class Rounds:
         config: BucketConfig,
         *,
         cuts: Cuts,
+        inventory: Inventory,
         links: Links,
         partitions: Partitions,
         metadata: MetadataFollower,
@@ -122,6 +124,7 @@ class Rounds:
         self._bucket = bucket
         self._config = config
         self._cuts = cuts
+        self._inventory = inventory
         self._links = links
         self._partitions = partitions
         self._clock = partitions.clock
@@ -135,11 +138,12 @@ class Rounds:
         self._hold_ms = HOLD_MS
         self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the rounds
         self._error = ""
+        self._damage = ""  # why the last round is incomplete
         self._confirmed: RoundName | None = None
         self.last: LastRound | None = None
         self.current_ms: int | None = None
         """Wall time at which the bucket was last found to have everything: that of a round, or later while the cluster
-        is idle. None unless this broker makes the rounds."""
+        is idle. None unless this broker makes the rounds, and while the last one is incomplete."""
 
     @property
     def is_in_charge(self) -> bool:
@@ -179,7 +183,10 @@ class Rounds:
 
     async def handle(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         if request.round.step != RoundRequest.BACK_UP:
-            return ForwardedResponse(round=await self._cuts.take_step(request.round))
+            response = await self._cuts.take_step(request.round)
+            if request.round.step == RoundRequest.PREPARE:
+                response.damage = self._inventory.damage_in_round(request.round.round)
+            return ForwardedResponse(round=response)
         if not await self._metadata.wait_for(request.round.round, WAIT_MS):
             raise RoundError("its metadata are behind")
         await self._make_if_due()
@@ -212,17 +219,47 @@ class Rounds:
                     for tail in random.sample(list(last.state.tails), min(1, len(last.state.tails))):
                         decode_tail(tail, await self._bucket.get(tail.key))
                 except UnreadableObjectError as error:
-                    logger.error("round_unreadable error=%s", error)
-                    self.last = None
+                    self._give_up_last(str(error))
                 except BucketError:  # the check of the bucket reports that
                     return
+
+    async def check_listing(self) -> None:
+        """Checks that the bucket lists the last round and all its tails. If not, the next round is full.
+
+        :raises BucketError: try again.
+        """
+        async with self._lock:
+            if self.is_in_charge and (last := self.last) is not None:
+                keys = {listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)}
+                missing = {last.name.key, *(tail.key for tail in last.state.tails)} - keys
+                if missing and self._metadata.image.round_number == self._claimed:  # or a successor has swept them
+                    self._give_up_last(f"{min(missing)} is missing")
+
+    def _give_up_last(self, reason: str) -> None:
+        logger.error("round_unreadable error=%s", reason)
+        self.last = None
+        self._note_damage(reason)
+
+    def _note_damage(self, damage: str) -> None:
+        """Stops claiming a restorable state, until a round is made against which no leader knows anything."""
+        if damage:
+            self._damage = damage
+            self.current_ms = None
 
     def report(self) -> None:
         now_ms = self._clock.monotonic_ms()
         problems = self._partitions.problems
-        if not self.is_in_charge:
+        self._note_damage(self._inventory.damage)
+        if not self.is_in_charge or self._bucket.is_replaced:
             self._current_since_ms = now_ms
+            self._damage = ""
             self.current_ms = None
+        if self._damage:
+            message = f"The bucket has no complete backup of the current state ({self._damage[:250]})."
+            if self._error:
+                message += f" The last attempt to make one has failed ({self._error[:200]})."
+            problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
+            return
         if now_ms - self._current_since_ms < self._config.backup_interval_ms + BEHIND_MS:
             problems.clear("", NONE_ID, ProblemKind.BACKUP_BEHIND)
             return
@@ -244,7 +281,7 @@ class Rounds:
             began_ms = self._clock.monotonic_ms()
             try:
                 await self._bucket.require_own()  # the metadata then name this cluster's marker
-                time_ms = await self._make(self._metadata.image)
+                time_ms, self._damage = await self._make(self._metadata.image)
             except KafkaError as error:
                 if not self._error:
                     logger.info("round_failed error=%s", error)
@@ -258,9 +295,10 @@ class Rounds:
             else:
                 self.current_ms = time_ms
                 self._current_since_ms = began_ms
+            self._note_damage(self._damage or self._inventory.damage)
 
-    async def _make(self, image: MetadataImage) -> int:
-        """Makes a round if one is needed. Returns the wall time of the state that the bucket has."""
+    async def _make(self, image: MetadataImage) -> tuple[int, str]:
+        """Makes a round if one is needed. Returns the wall time of the bucket's state, and any damage in it."""
         leaders = _leaders(image)
         now_ms = self._clock.wall_ms()
         last = self.last if image.round_number == self._claimed else None
@@ -272,6 +310,8 @@ class Rounds:
         obstacles = list(_leaderless(image))
         _check_obstacles(obstacles, request)
         prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
+        damage = next((response.damage for response in prepared if response.damage), "")
+        self._note_damage(damage)
         obstacles += [tied for response in prepared for tied in response.obstacles]
         _check_obstacles(obstacles, request)
         # An idle cluster ends with a full round, because only those are kept.
@@ -282,7 +322,7 @@ class Rounds:
             and not (obstacles or self._held_back)
             and (last.name.is_full or not is_full)
         ):
-            return now_ms
+            return now_ms, damage
 
         now_ms = await self._cut(leaders, request)
         await self._claim(image)
@@ -305,7 +345,7 @@ class Rounds:
         await self._put(name, state, image)
         full_ms = now_ms if last is None or is_full else last.full_ms
         self.last = LastRound(name, image, state, full_ms, _offsets_sum(responses))
-        return now_ms
+        return now_ms, damage
 
     def _is_full_due(self, last: LastRound, now_ms: int) -> bool:
         interval_ms = min(FULL_EVERY_MS, self._config.backup_retention_ms)

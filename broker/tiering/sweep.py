@@ -7,6 +7,9 @@ partitions are held back, it also keeps the last whole round (`holding_back.py`)
 The objects of partitions go by a *horizon*: the metadata of the oldest round that is kept. An object that the horizon
 does not list, and whose generation is not above the horizon's, is in no later list either
 (`controller/decisions/remote_logs.py`). So several brokers may sweep at the same time. None is deleted for its age.
+
+A cluster that was taken over is left alone for remote.log.backup.retention.ms, so that the restore can be repeated with
+another `--at`. Objects that other restored clusters read stay for as long as those need them (`pins.py`).
 """
 
 from __future__ import annotations
@@ -27,8 +30,19 @@ from ...proto.rounds_pb2 import Round
 from ..bucket.bucket import Bucket
 from ..bucket.object_list import ObjectList
 from ..bucket.objects import LOGS, Name, folder_of
-from ..bucket.round_objects import OWNS, ROUNDS, RoundName, decode, image_of, named_clusters, round_names, round_of_tail
+from ..bucket.round_objects import (
+    OWNS,
+    PINNED_BY,
+    REPLACED,
+    ROUNDS,
+    RoundName,
+    decode,
+    named_clusters,
+    round_names,
+    round_of_tail,
+)
 from ..bucket.store import UnreadableObjectError
+from .pins import Pins, oldest_image
 from .rounds import LastRound
 
 logger = logging.getLogger(__name__)
@@ -48,6 +62,7 @@ class Sweeper:
         self._last: RoundName | None = None  # what the last sweep went by
         self._horizon: RoundName | None = None
         self._swept_ms = 0  # wall time of the last sweep that has listed everything
+        self.pinned_by: set[str] = set()  # the ids of other clusters, as of that sweep
 
     async def sweep(self, last: LastRound) -> int:
         """Deletes the objects that are no longer needed, and returns how many.
@@ -72,18 +87,33 @@ class Sweeper:
         count += await _delete_all(bucket, _as_async(_unneeded_tails(other_keys, kept, last)))
 
         horizon = kept[0] if kept else last.name
-        owned = {f"{cluster_id}/" for cluster_id in named_clusters(keys, last.name.cluster_id, OWNS)}
-        if is_due or owned - bucket.owned or horizon != self._horizon:
-            bucket.owned |= owned
-            for prefix in sorted(owned):
-                # Of a cluster that was taken over, only the objects of partitions can still be needed.
-                leftovers = (listed.key async for listed in bucket.list(prefix) if Name.of(listed.key) is None)
-                count += await _delete_all(bucket, leftovers)
-            image = await self._oldest_image(kept) or last.image
-            count += await sweep(bucket, image)
+        if is_due or horizon != self._horizon:
+            count += await self._sweep_old_clusters(named_clusters(keys, last.name.cluster_id, OWNS))
+            image = await oldest_image(bucket, kept) or last.image
+            pins = await Pins.read(bucket)
+            self.pinned_by = pins.cluster_ids
+            count += await sweep(bucket, image, pins)
             self._horizon = horizon
             self._swept_ms = now_ms
         self._last = last.name
+        return count
+
+    async def _sweep_old_clusters(self, cluster_ids: list[str]) -> int:
+        """Deletes the rounds of the clusters that were taken over, once the last take-over is old enough.
+
+        They expire together, because the rounds of one may need the objects of another.
+        """
+        bucket = self._bucket
+        now_ms = confirmed_wall_ms(self._clock)
+        for cluster_id in cluster_ids:
+            content = bytes(await bucket.get(f"{bucket.prefix}{OWNS}{cluster_id}"))
+            taken_over_ms = int(content) if content.isdigit() else 0  # Klamm 0.1.0 has left it empty
+            if self._retention_ms and (now_ms is None or now_ms < taken_over_ms + self._retention_ms):
+                return 0
+        count = 0
+        for cluster_id in cluster_ids:
+            bucket.owned.add(f"{cluster_id}/")
+            count += await _delete_all(bucket, _leftovers(bucket, f"{cluster_id}/"))
         return count
 
     async def _tails_of(self, names: list[RoundName]) -> set[str]:
@@ -94,13 +124,6 @@ class Sweeper:
                 state = decode(Round, name.key, await self._bucket.get(name.key))
                 keys.update(tail.key for tail in state.tails)
         return keys
-
-    async def _oldest_image(self, kept: list[RoundName]) -> MetadataImage | None:
-        for name in kept:
-            with suppress(UnreadableObjectError):  # nobody can restore that one
-                data = await self._bucket.get(name.key)
-                return image_of(decode(Round, name.key, data))
-        return None
 
 
 def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_ms: int | None) -> list[RoundName]:
@@ -128,12 +151,20 @@ def _unneeded_tails(keys: list[str], kept: list[RoundName], last: LastRound) -> 
             yield key
 
 
-async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
-    """Deletes objects of partitions, and returns how many.
+async def _leftovers(bucket: Bucket, prefix: str) -> AsyncIterator[str]:
+    """Yields the keys of what only a restore of the cluster with this prefix would need."""
+    async for key, _ in bucket.list(prefix):
+        if Name.of(key) is None and not key.startswith((prefix + PINNED_BY, prefix + REPLACED)):
+            yield key
+
+
+async def sweep(bucket: Bucket, horizon: MetadataImage, pins: Pins) -> int:
+    """Deletes objects of partitions and the pins that have ended, and returns how many.
 
     :raises BucketError: try again.
     """
-    return await _delete_all(bucket, _unneeded(bucket, horizon))
+    count = await _delete_all(bucket, (key async for key in _unneeded(bucket, horizon) if not pins.keep(key)))
+    return count + await _delete_all(bucket, _as_async(pins.ended_keys))
 
 
 async def _as_async(keys: Iterable[str]) -> AsyncIterator[str]:

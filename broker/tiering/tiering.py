@@ -1,4 +1,4 @@
-"""Runs a broker's work on its bucket, and reports what is wrong with it. Nothing else in the broker waits for that."""
+"""Runs a broker's work on its bucket, and reports what is wrong with it. No write and no election waits for that."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import os
 from collections import Counter
 from collections.abc import Callable, Coroutine, Hashable
 from contextlib import suppress
+from functools import partial
 from random import Random
+from textwrap import shorten
 from typing import Any, Final
 
 from ...cluster.clock import Clock
@@ -25,7 +27,6 @@ from ..bucket.config import BucketConfig
 from ..bucket.downloading import Downloading
 from ..bucket.downloads import Downloads
 from ..bucket.history import History
-from ..bucket.objects import Block, blocks_of
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..log.disk_gauge import DiskGauge
 from ..membership.metadata_follower import MetadataFollower
@@ -40,6 +41,7 @@ from ..security.client_quotas import ClientQuotas
 from ..transactions.coordinator import TransactionCoordinator
 from .bucket_check import BucketCheck
 from .cuts import Cuts
+from .inventory import Inventory
 from .rounds import Rounds
 from .rules import Backlog, is_upload_due
 from .sweep import Sweeper
@@ -57,6 +59,7 @@ Fast producers can fill a small disk before those times are over.
 """
 _REVIEW_MS_MAX: Final = 30_000
 _LAST_ROUND_MS: Final = 3_000
+_FIRST_CHECK_S_MAX: Final = 2
 _SCRUB_MS: Final = 60_000
 _METADATA_WAIT_MS: Final = 10_000
 _COMMIT_ATTEMPTS: Final = 3
@@ -84,6 +87,7 @@ class Tiering:
     ) -> None:
         self.bucket = bucket
         self.clock = clock
+        self.backup_retention_ms = config.backup_retention_ms
         self.downloads: Final = Downloads(bucket, clock, quotas)
         self.uploaders: Final[dict[Partition, Uploader]] = {}
         # An upload holds its object twice: as it was sent, and as it was read back.
@@ -101,10 +105,13 @@ class Tiering:
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
         self._sweeper = Sweeper(bucket, config.backup_retention_ms, clock)
+        self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
+        self._was_damaged = False  # when this broker last asked for a round
         self.rounds: Final = Rounds(
             bucket,
             config,
             cuts=Cuts(bucket, self._partitions, metadata, transactions, self.uploaders),
+            inventory=self._inventory,
             # Commits wait for the steps of a round, so these must not queue behind records.
             links=Links(self._partitions.broker_id, lambda: metadata.image, forwarding, network),
             partitions=self._partitions,
@@ -113,9 +120,7 @@ class Tiering:
             submit=submit,
         )
         forwarding.handlers["round"] = self.rounds.handle
-        self._check = BucketCheck(
-            bucket, self._partitions.broker_id, broker_epoch, metadata, submit, self._partitions.problems
-        )
+        self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
         self._partitions.on_created = self._give_history
         replicas.commit_start = self._commit_start
 
@@ -136,10 +141,15 @@ class Tiering:
     def _histories(self) -> list[History]:
         return [partition.history for partition in self._partitions.by_key.values() if partition.history is not None]
 
-    def start(self) -> None:
+    async def start(self) -> None:
+        """Starts the work. It waits briefly for the bucket's answer, so that a replaced cluster takes no write."""
         self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
         self._start("rounds", self.rounds.run)
+        if self._metadata.image.bucket_marker:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_FIRST_CHECK_S_MAX):
+                    await self.bucket.was_checked.wait()
 
     async def stop(self) -> None:
         loads = [history.loading for history in self._histories()]
@@ -182,9 +192,25 @@ class Tiering:
             self._report_damage(partition, partition.history)
             if partition.leader is not None:
                 self._lead(partition, partition.leader, partition.history, is_review)
+        self._watch_objects()
         self._report_backlog(now_ms)
+        self._report_pins()
         self.rounds.report()
         self.downloads.forget_unused()
+
+    def _watch_objects(self) -> None:
+        inventory = self._inventory
+        inventory.update_damage()
+        if inventory.is_due:
+            self._start("inventory", partial(inventory.take, self.rounds.check_listing))
+        if bool(inventory.damage) != self._was_damaged:
+            self._start("damage", self._announce_damage)
+
+    async def _announce_damage(self) -> None:
+        """Asks for a round now, from which its maker learns that damage was found or repaired."""
+        self._was_damaged = bool(self._inventory.damage)
+        with suppress(KafkaError):  # the next regular round tells it too
+            await self.rounds.back_up(self._config.backup_interval_ms)
 
     def start_afresh(self) -> None:
         """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
@@ -199,6 +225,8 @@ class Tiering:
         """Starts the work that is due for a partition that this broker leads."""
         if partition not in self.uploaders:
             self.uploaders[partition] = Uploader(self, partition, leader, history)
+            if partition.remote.newest:
+                self._inventory.hurry()
         uploader = self.uploaders[partition]
         if is_review:
             uploader.is_review_due = True
@@ -273,35 +301,9 @@ class Tiering:
                 logger.info("sweep_failed error=%s", error)
 
     async def scrub(self) -> None:
-        """Checks a random block, and one that was damaged: somebody may have put its object back."""
-        for history, block in self._blocks_to_scrub():
-            try:
-                block.check(await self.bucket.get(block.key, block.position, block.position + block.size_bytes))
-                history.note(block, None)
-            except BucketError as error:
-                history.note(block, error)
+        """Reads samples of the partitions' objects and of the last round."""
+        await self._inventory.scrub(self._random)
         await self.rounds.scrub(self._random)
-
-    def _blocks_to_scrub(self) -> list[tuple[History, Block]]:
-        # The lists come first, because a new list forgets the damaged blocks that it no longer has.
-        objects_by_history = {}
-        for partition in self.uploaders:
-            if partition.history is not None:
-                listed = partition.history.known_list
-                if listed is not None and listed.objects:
-                    objects_by_history[partition.history] = listed.objects
-
-        samples = []
-        damaged = [(history, block) for history in self._histories() for block in history.damaged]
-        if damaged:
-            samples.append(self._random.choice(damaged))
-        if objects_by_history:
-            weights = [len(objects) for objects in objects_by_history.values()]
-            [history] = self._random.choices(list(objects_by_history), weights)
-            entry = self._random.choice(objects_by_history[history])
-            block = self._random.choice(list(blocks_of(entry)))
-            samples.append((history, block))
-        return samples
 
     # --- the status ------------------------------------------------------------------------------------------
 
@@ -319,7 +321,8 @@ class Tiering:
         elif history.damaged:
             block = min(history.damaged, key=lambda block: block.base_offset)
             first_offset = block.base_offset
-            end_offset = block.end_offset
+            lost_ends = [lost.end_offset for lost in history.damaged if lost.base_offset < end_offset]
+            end_offset = max(lost_ends, default=block.end_offset)
             reason = f"The object {history.damaged[block]}"
         elif (
             record.is_tiered and record.end_offset < end_offset and partition.leader is not None and history.is_adopted
@@ -334,6 +337,18 @@ class Tiering:
             f"from a copy of the bucket, or give up everything before offset {end_offset} with klamm topics trim."
         )
         problems.report(*name, ProblemKind.BUCKET_DAMAGED, message, first_offset=first_offset, end_offset=end_offset)
+
+    def _report_pins(self) -> None:
+        problems = self._partitions.problems
+        if not (self._sweeper.pinned_by and self.rounds.is_in_charge):
+            problems.clear("", NONE_ID, ProblemKind.HISTORY_PINNED)
+            return
+        cluster_ids = shorten(", ".join(sorted(self._sweeper.pinned_by)), 250)
+        message = (
+            "The bucket keeps old records of tiered topics, even deleted ones, for clusters that were restored from "
+            f"this one: {cluster_ids}. If such a cluster is gone for good, delete the objects under its id."
+        )
+        problems.report("", NONE_ID, ProblemKind.HISTORY_PINNED, message)
 
     def _is_filling_a_disk(self) -> bool:
         """Returns True if records that wait for their upload are filling a disk.

@@ -8,6 +8,7 @@ and asks the controllers to replace exactly that record. If the answer is lost, 
     the disk lacks records of the bucket (not tiered)       the objects that still fit, and new ones
     a damaged object, whose records the disk has            the objects before it, and new ones
     a compacted log of half the size of its objects         new objects for all of it
+    old objects with records that compaction has removed    the same, once in remote.log.backup.retention.ms
     remote.storage.enable was set                           the tiered flag, with the disk's start
     retention or DeleteRecords has deleted records          a later start
     records that are due (`rules.py`)                       one more object
@@ -34,7 +35,7 @@ from ..bucket.history import History
 from ..bucket.object_list import read_unlisted_footer
 from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
 from ..bucket.store import BucketError, DamagedObjectError, Listed, UnreadableObjectError
-from ..log.copy_source import LogChangedError, position_of, producers_at
+from ..log.copy_source import LogChangedError, bytes_from, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
 from ..log.retention import SegmentAge
 from ..replication.leader_replica import LeaderReplica
@@ -53,6 +54,7 @@ class UploadHost(Protocol):
 
     bucket: Bucket
     clock: Clock
+    backup_retention_ms: int
     small_uploads: asyncio.Semaphore
     large_uploads: asyncio.Semaphore
 
@@ -80,7 +82,7 @@ class Uploader:
 
     def __init__(self, host: UploadHost, partition: Partition, leader: LeaderReplica, history: History) -> None:
         self._host = host
-        self._history = history
+        self.history: Final = history
         self._log = partition.log
         self.partition: Final = partition
         self.leader: Final = leader
@@ -201,7 +203,7 @@ class Uploader:
 
         This is an upper bound, because it limits the memory of the uploads.
         """
-        may_copy_again = self.is_review_due or self._history.damaged or self.partition.config.compacted
+        may_copy_again = self.is_review_due or self.history.damaged or self.partition.config.compacted
         return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
 
     def _check(self) -> None:
@@ -253,7 +255,7 @@ class Uploader:
         """Returns the objects of a record, or None if their list is lost and the disk can replace all of it."""
         while self.partition.remote is old:
             try:
-                return self._history.object_list().objects
+                return self.history.object_list().objects
             except Downloading as downloading:
                 await asyncio.wait([downloading.task])
             except UnreadableObjectError:
@@ -275,7 +277,9 @@ class Uploader:
             # After an unclean election, even the first object may lack a record in favor of one that is now lost.
             if lacks_tombstones or is_large or not partition.continues_bucket:
                 return []
-        damaged = {block.key for block in self._history.damaged}
+        if self._is_erasure_due(objects, start):
+            return []
+        damaged = {block.key for block in self.history.damaged}
         if not damaged and partition.continues_bucket:
             return objects
         for index, entry in enumerate(objects):
@@ -284,6 +288,25 @@ class Uploader:
             if is_repairable or not partition.continues(end_of(entry), entry.blocks[-1].leader_epoch):
                 return objects[:index]
         return objects
+
+    def _is_erasure_due(self, objects: list[RemoteObject], start: int) -> bool:
+        """Returns True if it is time to replace objects that may have records which compaction has removed.
+
+        It compares sizes, so that it needs no memory of earlier leaders, or of an earlier cleanup.policy.
+        """
+        partition = self.partition
+        log = self._log
+        if partition.remote.is_tiered or log.compaction.cleaned_to <= log.log_start_offset:
+            return False
+        if log.damage.any or start < log.log_start_offset:  # the objects may be the only intact copy
+            return False
+        age_ms = self._host.clock.wall_ms() - objects[0].created_ms
+        # Once the topic is tiered, consumers read these objects, and the disk can no longer replace them.
+        if abs(age_ms) < self._host.backup_retention_ms and not partition.config.tiered:
+            return False
+        end = max(end_of(objects[-1]), log.log_start_offset)
+        disk_bytes = bytes_from(log, max(objects[0].base_offset, log.log_start_offset)) - bytes_from(log, end)
+        return disk_bytes != sum(map(records_bytes_of, objects))
 
     async def _copy_again(self, old: RemoteLogRecord, kept: list[RemoteObject]) -> RemoteLogRecord:
         """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""

@@ -216,6 +216,7 @@ _STORIES: Final = {
         "waiting",
         "the copy {who} is no longer behind",
     ),
+    "history_pinned": _Story("info", "the bucket keeps old records for a restored cluster", "", "waiting"),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
     "access_closed": _Story(
         "info",

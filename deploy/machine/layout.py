@@ -12,7 +12,7 @@ An instance of the schema registry is started like a node, but is only a client 
 
     <folder>/registry-1/{node.properties, log.txt}
 
-A bucket for which no URL was given is `<folder>/bucket/`.
+A bucket for which no URL was given is `<folder>/bucket/`. A rehearsed restore keeps its own objects there.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from . import security_files
 from .errors import ClusterStateError
 from .folder_trust import check_owner
 from .properties import properties_text
-from .settings import BUCKET_ENABLE, BUCKET_URL
+from .settings import BUCKET_ENABLE, BUCKET_URL, REHEARSAL_DIR
 
 Role = Literal["controller", "broker", "registry"]
 CONTROLLER: Final = "controller"
@@ -157,12 +157,21 @@ class ClusterLayout:
         return BUCKET_URL not in self.broker_config and self.broker_config.get(BUCKET_ENABLE, "").lower() == "true"
 
     @property
+    def is_rehearsal(self) -> bool:
+        """True if the cluster only reads its bucket, and writes to one in its own folder."""
+        rehearsal_folder = self.broker_config.get(REHEARSAL_DIR)
+        return rehearsal_folder == str(self.folder.resolve() / BUCKET_FOLDER)
+
+    @property
     def bucket_url(self) -> str | None:
         """The URL of the cluster's bucket, or None if it has none."""
         return (self.folder / BUCKET_FOLDER).as_uri() if self.has_own_bucket else self.broker_config.get(BUCKET_URL)
 
     def create_bucket(self) -> None:
         """Creates a bucket that is a folder. Brokers never do, because a missing folder may be a missing mount."""
+        if self.is_rehearsal:
+            (self.folder / BUCKET_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
+            return
         with suppress(ValueError):  # there is no URL, or the brokers will say what is wrong with it
             if (url := BucketUrl.parse(self.bucket_url or "")).scheme == "file":
                 Path(url.path).mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -59,7 +59,7 @@ def removable_folders(folder: Path) -> set[Path]:
         running = [name for name, state in cluster.states().items() if state is not ProcessState.DOWN]
         if running:
             raise ClusterStateError(f"still running: {', '.join(running)}; stop the cluster first with `klamm down`")
-        bucket = {folder / BUCKET_FOLDER} if cluster.layout.has_own_bucket else set()
+        bucket = {folder / BUCKET_FOLDER} if cluster.layout.has_own_bucket or cluster.layout.is_rehearsal else set()
         return {spec.folder for spec in cluster.layout.members} | bucket
 
 

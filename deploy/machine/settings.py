@@ -69,6 +69,7 @@ OF_CLUSTER: Final = frozenset(
 )
 """These are set in the running cluster, as dynamic defaults."""
 BUCKET_URL: Final = "remote.log.storage.url"
+REHEARSAL_DIR: Final = "remote.log.storage.rehearsal.dir"
 BUCKET_ENABLE: Final = "remote.log.storage.system.enable"
 """Without a URL, this gives a local cluster a bucket in its own folder."""
 

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from ...broker.bucket.bucket import open_store
-from ...broker.bucket.config import BucketConfig
-from ...broker.bucket.round_objects import ROUNDS, RoundName, round_names
+from ...broker.bucket.config import REHEARSAL_DIR, BucketConfig
+from ...broker.bucket.round_objects import RoundName, image_of, round_names
+from ...broker.bucket.store import Store
 from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
 from ...cluster.image import MetadataImage
@@ -29,7 +30,9 @@ from ...proto.bucket_url import BucketUrl
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import Round
-from .restoring import Machine, Restored, list_keys, shown_time, take_over
+from .lineage import list_keys, list_rounds, only_cluster, shown_time, take_over, topics_with_history
+from .restore_check import check_restore
+from .restoring import Machine, Restored
 from .survey import load_roles
 
 _SILENCE_MS: Final = 30_000
@@ -54,6 +57,8 @@ class RestoreOptions:
     other_worker_count: int | None
     join: str | None
     list_only: bool
+    check_only: bool
+    is_rehearsal: bool
     take_over: bool
     take_over_for: str | None
     old_is_down: bool  # take over without waiting to see whether the old cluster still makes rounds
@@ -73,8 +78,10 @@ def run_restore(options: RestoreOptions) -> int:
     try:
         roles = [load_roles(file) for file in dict.fromkeys(options.config_files)]
         brokers = [config for config, _ in roles if config is not None]
+        bucket_config = _bucket_config(options.url, brokers, options.bucket_settings)
+        _check_rehearsal(options, bucket_config)
         machine = Machine(
-            open_store(_bucket_config(options.url, brokers, options.bucket_settings), RealFileSystem()),
+            open_store(bucket_config, RealFileSystem()),
             [(config, RealFileSystem()) for config in brokers],
             [(config, DiskFiles()) for _, config in roles if config is not None],
             options.is_testing,
@@ -90,6 +97,14 @@ def run_restore(options: RestoreOptions) -> int:
         print("klamm restore: interrupted; run it again before you start a node", file=sys.stderr)
         raise
     return 0
+
+
+def _check_rehearsal(options: RestoreOptions, config: BucketConfig) -> None:
+    """Refuses nodes that would write to the bucket in a rehearsal, or would have no real backup after a restore."""
+    if options.is_rehearsal and not config.rehearsal_folder:
+        raise KafkaConfigurationError(f"for --rehearse, set {REHEARSAL_DIR} to a folder that all these nodes share")
+    if config.rehearsal_folder and not options.is_rehearsal:
+        raise KafkaConfigurationError(f"these nodes have {REHEARSAL_DIR}; remove that, or add --rehearse")
 
 
 def _check_protection(options: RestoreOptions, brokers: Sequence[BrokerConfig], old: MetadataImage) -> None:
@@ -118,33 +133,73 @@ def _bucket_config(url: str, brokers: Sequence[BrokerConfig], settings: Sequence
 
 
 async def _run(machine: Machine, options: RestoreOptions) -> None:
+    if options.list_only:
+        await _list(machine.store, options.old_cluster_id)
+    elif options.check_only:
+        await _check(machine.store, options)
+    elif options.take_over_for:
+        await _take_over(machine.store, options.take_over_for, options)
+    else:
+        restored = await _restore(machine, options)
+        _describe(restored, machine, options.url if options.join is None else None)
+        if options.take_over:
+            await _take_over(machine.store, restored.plan.cluster_id, options)
+        else:
+            _describe_dependence(restored, options)
+
+
+async def _list(store: Store, cluster_id: str | None) -> None:
+    names = await list_rounds(store, cluster_id) if cluster_id else round_names(await list_keys(store, ""))
+    for name in names:
+        print(name.cluster_id, shown_time(name.time_ms))
+
+
+async def _check(store: Store, options: RestoreOptions) -> None:
+    cluster_id = options.old_cluster_id or await only_cluster(store)
+    state = await check_restore(store, cluster_id, options.at_ms)
+    print(f"The cluster {cluster_id} can be restored as it was at {shown_time(state.time_ms)}.")
+    _describe_left_out(state, image_of(state))
+    if state.held_back:
+        names = ", ".join(name for tied in state.held_back for name in tied.names)
+        raise RecoveryError(f"these partitions are held back, and would lack their newest records: {names}")
+
+
+async def _restore(machine: Machine, options: RestoreOptions) -> Restored:
     def skipped(name: RoundName, error: Exception) -> None:
         print(f"The round of {shown_time(name.time_ms)} is not complete ({error}). Trying the one before.", flush=True)
 
-    if options.list_only:
-        prefix = f"{options.old_cluster_id}/{ROUNDS}" if options.old_cluster_id else ""
-        for name in round_names(await list_keys(machine.store, prefix)):
-            print(name.cluster_id, shown_time(name.time_ms))
+    if options.join is not None:
+        return await machine.join(options.join)
+    return await machine.restore(
+        options.old_cluster_id,
+        at_ms=options.at_ms,
+        racks=options.other_brokers,
+        left_out=options.left_out_topics,
+        on_skipped=skipped,
+    )
+
+
+async def _take_over(store: Store, cluster_id: str, options: RestoreOptions) -> None:
+    silence_ms = 0 if options.old_is_down else _SILENCE_MS
+    unowned_ids = await take_over(store, cluster_id, silence_ms, _say_waiting, options.old_cluster_id)
+    print("The new cluster has taken over. If the old one runs again, it refuses writes.")
+    print("Its rounds stay for remote.log.backup.retention.ms, so you can still restore again with another --at.")
+    for unowned_id in unowned_ids:
+        print(f"If the earlier cluster {unowned_id} is gone for good too, run:")
+        print(f"  klamm restore {options.url} --take-over-for={cluster_id} --cluster={unowned_id}")
+
+
+def _describe_dependence(restored: Restored, options: RestoreOptions) -> None:
+    """Says what a cluster that has not taken over still needs of the old one."""
+    topics = ", ".join(topics_with_history(restored.image))
+    if options.is_rehearsal:
+        print("This is a rehearsal: the new cluster never writes to the bucket, and is not backed up there.")
+        if topics:
+            print(f"It loses the older records of these topics when the original deletes them: {topics}")
         return
-    cluster_id = options.take_over_for
-    if cluster_id is None:
-        if options.join is None:
-            restored = await machine.restore(
-                options.old_cluster_id,
-                at_ms=options.at_ms,
-                racks=options.other_brokers,
-                left_out=options.left_out_topics,
-                on_skipped=skipped,
-            )
-        else:
-            restored = await machine.join(options.join)
-        _describe(restored, machine, options.url if options.join is None else None)
-        cluster_id = restored.plan.cluster_id
-    if options.take_over or options.take_over_for:
-        await take_over(machine.store, cluster_id, 0 if options.old_is_down else _SILENCE_MS, _say_waiting)
-        print("After its first round, the new cluster deletes the old one's rounds, and the objects it does not need.")
-    else:
-        print(f"The old cluster's objects are only read. If it is gone for good, add --take-over-for={cluster_id}.")
+    if topics:
+        print(f"The old cluster's objects have the history of these topics, and stay while it is needed: {topics}")
+    print(f"If the old cluster is gone for good, add --take-over-for={restored.plan.cluster_id}.")
 
 
 def _say_waiting(wait_ms: int) -> None:
@@ -157,11 +212,7 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     print(f"Restored the cluster {plan.old_cluster_id} as it was at {shown_time(plan.round.time_ms)}.")
     print(f"Its new id is {plan.cluster_id}. Topics: {len(image.topics)}, partitions: {image.partition_count}.")
     print(f"Open transactions were aborted ({restored.aborted_count} markers). Restart all clients.")
-    left_out = {
-        image.topic_names[TopicId(bytes=entry.topic_id)] for entry in plan.round.partitions if entry.is_left_out
-    }
-    if left_out:
-        print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
+    _describe_left_out(plan.round, image)
     if missing_settings := _missing_settings(plan.round):
         print("Secrets and the settings of single brokers are not restored. Give these again if you still need them:")
         print(*missing_settings, sep="\n")
@@ -172,6 +223,12 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
         )
+
+
+def _describe_left_out(state: Round, image: MetadataImage) -> None:
+    left_out = {image.topic_names[TopicId(bytes=entry.topic_id)] for entry in state.partitions if entry.is_left_out}
+    if left_out:
+        print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
 
 
 def _describe_held_back(state: Round, image: MetadataImage) -> None:
@@ -185,7 +242,7 @@ def _describe_held_back(state: Round, image: MetadataImage) -> None:
     whole_time = datetime.fromtimestamp(state.whole_time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     print("If a program wrote its results there without a transaction, they are lost, but its input may count as done.")
     print("Either reset its group's offsets, or go back to the last round in which nothing was held back.")
-    print(f"For that, restore into empty folders with --at={whole_time} before a new cluster takes over.")
+    print(f"For that, restore again with --at={whole_time} into empty folders.")
 
 
 def _missing_settings(state: Round) -> list[str]:

@@ -8,29 +8,22 @@ It can be interrupted at any point, and run again:
     4. the controllers get the metadata, as in `klamm recover`
     5. the files of step 1 are removed
 
-It changes nothing below the old cluster's prefix.
+Below the old cluster's prefix, it only adds a pin for the history of tiered topics (`broker/tiering/pins.py`).
 """
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import NamedTuple
 
-from ...broker.bucket.bucket import Bucket
 from ...broker.bucket.round_objects import (
-    OWNS,
-    RESTORED_FROM,
     ROUNDS,
     RoundName,
     decode,
-    encode,
     image_of,
-    named_clusters,
     remove_secret,
     round_names,
 )
@@ -44,7 +37,6 @@ from ...broker.log.folder.config import LogManagerConfig
 from ...broker.log.folder.meta_properties import MetaProperties, write_meta_properties
 from ...broker.log.folder.names import is_partition_folder
 from ...broker.log.log_config import LogConfig
-from ...broker.tiering.cuts import put_checked
 from ...broker.tiering.restored_logs import RestoredPartition, write_logs
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import FileSystem, write_file_atomically
@@ -64,6 +56,7 @@ from ...controller.recovery.restore_plan import log_dir_id, plan_restore
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicId, worker_ids
 from ...proto.rounds_pb2 import RestorePlan, Round
+from .lineage import list_keys, list_rounds, newest_number, only_cluster, put_plan, read_plan, shown_time
 from .survey import controller_folder
 
 
@@ -107,10 +100,10 @@ class Machine:
             raise RecoveryError("name the brokers of the new cluster, with --config or with --broker")
         workers = self._plan_workers(racks)
         self._require_empty(workers)
-        cluster_id = cluster_id or await _only_cluster(self.store)
+        cluster_id = cluster_id or await only_cluster(self.store)
         tried = set[RoundName]()
         while True:  # a cluster that still runs makes new rounds and deletes old ones
-            names = round_names(await list_keys(self.store, f"{cluster_id}/{ROUNDS}"))
+            names = await list_rounds(self.store, cluster_id)
             usable = [name for name in names if name not in tried and (at_ms is None or name.time_ms <= at_ms)]
             if not usable:
                 wanted = "complete round" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
@@ -122,9 +115,9 @@ class Machine:
                 for record in state.records:  # the rounds of Klamm 0.1.0 have secrets
                     remove_secret(record)
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
-                plan.newest_number = names[-1].number
                 plan.restored_ms = SystemClock().wall_ms()
                 plan.workers.update(workers)
+                plan.newest_number = newest_number(names, cluster_id)
                 self._adjust(plan.round, left_out)
                 return await self._carry_out(plan, is_first=True)
             except UnreadableObjectError as error:
@@ -173,11 +166,9 @@ class Machine:
 
     async def join(self, cluster_id: str) -> Restored:
         """Restores further nodes of the new cluster with this id. It raises the errors of `restore`."""
-        keys = await list_keys(self.store, f"{cluster_id}/{ROUNDS}")
-        key = f"{cluster_id}/{RESTORED_FROM}{_origin(keys, cluster_id)}"
-        if round_names(keys):
+        plan = await read_plan(self.store, cluster_id)
+        if round_names(await list_keys(self.store, f"{cluster_id}/{ROUNDS}")):
             raise RecoveryError(f"the cluster {cluster_id} has already run; add an empty node to it in the usual way")
-        plan = decode(RestorePlan, key, await self.store.get(key))
         if others := [config.node_id for config, _ in self.brokers if config.node_id not in plan.racks]:
             raise RecoveryError(f"the first restore was not told of broker {others[0]}; start that one empty")
         if any(len(config.voters) < 2 for config, _ in self.controllers):  # it might form a quorum of its own
@@ -218,8 +209,7 @@ class Machine:
             if not all([await log_dirs.shutdown() for log_dirs in disks.values()]):
                 raise KafkaStorageError("the logs could not be written to the disk; is it full?")
         if is_first:
-            key = f"{plan.cluster_id}/{RESTORED_FROM}{plan.old_cluster_id}"
-            await put_checked(Bucket(self.store, plan.cluster_id), key, encode(plan))
+            await put_plan(self.store, plan)
         self._write_controllers(recovery)
         for config, files in self._with_workers(plan.workers):
             for folder in config.log_dirs:
@@ -264,7 +254,7 @@ class Machine:
                 logs.append(disks[replica].create(topic.name, topic.topic_id, entry.partition, config))
             if logs:
                 record = old.remote_log(partition.topic_id_partition)
-                partitions[entry.topic_id, entry.partition] = RestoredPartition(entry, record, logs)
+                partitions[entry.topic_id, entry.partition] = RestoredPartition(topic.name, entry, record, logs)
         if partitions:
             await write_logs(self.store, plan, partitions, new)
         for manager in (manager for log_dirs in disks.values() for manager in log_dirs.managers):
@@ -284,67 +274,6 @@ class Machine:
         voters |= {folder.voter.node_id: folder.voter for folder in folders}
         if folders:
             write_recovered(recovery, folders, secrets.token_hex(8), voters.values())
-
-
-async def take_over(
-    store: Store, cluster_id: str, silence_ms: int = 0, on_wait: Callable[[int], None] = lambda _: None
-) -> None:
-    """Lets a restored cluster delete what it does not need of the old one, and of those that the old one owned.
-
-    It first waits until the old one's last round is `silence_ms` old.
-
-    :raises RecoveryError: the old one has run since the restore, or belongs to another cluster by now.
-    """
-    keys = await list_keys(store, "")
-    old_id = _origin(keys, cluster_id)
-    plan = decode(RestorePlan, key := f"{cluster_id}/{RESTORED_FROM}{old_id}", await store.get(key))
-    last_ms = max((name.time_ms for name in round_names(keys) if name.cluster_id == old_id), default=0)
-    if (wait_ms := min(last_ms + silence_ms - SystemClock().wall_ms(), silence_ms)) > 0:
-        on_wait(wait_ms)
-        await asyncio.sleep(wait_ms / 1000)
-        keys = await list_keys(store, "")
-    if newer := [name for name in round_names(keys) if name.cluster_id == old_id and name.number > plan.newest_number]:
-        raise RecoveryError(
-            f"the cluster {old_id} has run since the restore, up to {shown_time(newer[-1].time_ms)}, so it was not "
-            "taken over. If it is gone for good now, restore it again"
-        )
-    if owners := {key.partition("/")[0] for key in keys if key.endswith(f"/{OWNS}{old_id}")} - {cluster_id}:
-        raise RecoveryError(f"the cluster {min(owners)} has already taken over {old_id}, and needs its objects")
-    for owned_id in (*named_clusters(keys, old_id, OWNS), old_id):
-        await Bucket(store, cluster_id).put(f"{cluster_id}/{OWNS}{owned_id}", b"")
-
-
-async def list_keys(store: Store, prefix: str) -> list[str]:
-    """Returns the keys of rounds and of the objects beside them."""
-    return [key async for key, _ in store.list(prefix) if f"/{ROUNDS}" in key]
-
-
-def shown_time(time_ms: int) -> str:
-    """Formats the time of a round. It is rounded up, so that --at finds the round that it was shown for."""
-    return datetime.fromtimestamp(-(-time_ms // 1000), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-async def _only_cluster(store: Store) -> str:
-    keys = await list_keys(store, "")
-    newest = {name.cluster_id: name for name in round_names(keys)}
-    if not newest:
-        raise RecoveryError("the bucket has no round of any cluster; check its URL, with the prefix")
-    if len(newest) > 1:
-        lines = [
-            f"\n  {cluster_id}  up to {shown_time(name.time_ms)}"
-            + "".join(f", restored from {old}" for old in named_clusters(keys, cluster_id, RESTORED_FROM))
-            for cluster_id, name in newest.items()
-        ]
-        raise RecoveryError(f"the bucket has several clusters; choose one with --cluster:{''.join(lines)}")
-    return next(iter(newest))
-
-
-def _origin(keys: Sequence[str], cluster_id: str) -> str:
-    if not (origins := named_clusters(keys, cluster_id, RESTORED_FROM)):
-        raise RecoveryError(
-            f"the bucket has no restored cluster {cluster_id}; give the id that the restore has printed"
-        )
-    return origins[0]
 
 
 def _empty_if_begun(files: FileSystem, folder: str) -> None:

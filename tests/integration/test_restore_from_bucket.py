@@ -19,6 +19,7 @@ from klamm.proto.errors import ProducerFencedError
 from klamm.proto.identifiers import TopicPartition
 
 URL = "s3://my-bucket/klamm"
+LAST_UPLOADED = -5
 ORDERS = TopicPartition("orders", 0)
 
 
@@ -72,7 +73,7 @@ def test_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -
 
 @pytest.mark.full
 def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_cluster(tmp_path: Path) -> None:
-    url, folder = (tmp_path / "bucket").as_uri(), tmp_path / "rehearsal"
+    url, folder = (tmp_path / "bucket").as_uri(), tmp_path / "restored"
     settings = {"log.retention.check.interval.ms": 1_000}
     with LocalCluster(brokers=2, controllers=3, combined=True, bucket=url, settings=settings, spare=False) as cluster:
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
@@ -91,7 +92,7 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
         assert "no complete round" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
         try:
-            _follow(sample("bucket-restore", {URL: url, "rehearsal": folder}))
+            _follow(sample("bucket-restore", {URL: url, "restored": folder}))
             assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]
         finally:
             _klamm("down", "--folder", folder)
@@ -112,7 +113,40 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
             job = worker.poll(60_000)
             assert job is not None and job.record.value == b"waits"
-        cluster.wait_until(lambda: old_id not in _klamm("restore", url, "--list"))
+        assert old_id in _klamm("restore", url, "--list", f"--cluster={new_id}")
+
+
+@pytest.mark.full
+def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> None:
+    def files() -> dict[Path, int]:
+        return {path: path.stat().st_mtime_ns for path in bucket.rglob("*")}
+
+    bucket = tmp_path / "bucket"
+    folder = tmp_path / "copy"
+    url = bucket.as_uri()
+    with LocalCluster(brokers=1, controllers=1, combined=True, bucket=url, spare=False) as cluster:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+            tiered = {"remote.storage.enable": "true", "local.retention.ms": "1"}
+            admin.create_topics([NewTopic("orders", 1, 1, {}, tiered)])
+            _write(cluster.bootstrap_servers, b"history")
+            cluster.wait_until(lambda: admin.list_offsets({ORDERS: LAST_UPLOADED})[ORDERS] is not None)
+        cluster.stop()
+    before = files()
+
+    _follow(sample("bucket-check", {URL: url}))
+    try:
+        assert "orders" in _follow(sample("bucket-rehearse", {"rehearsal": folder, URL: url}))
+        assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 1) == [(0, b"history")]
+    finally:
+        _klamm("down", "--folder", folder)
+    assert any(folder.glob("bucket/*/rounds/round-*"))
+    _klamm("clean", "--folder", folder, "--yes")
+    assert not folder.exists()
+    assert files() == before
+
+    (history,) = bucket.glob("*/logs/*/*/*")
+    history.unlink()
+    assert "orders-0" in _klamm("restore", url, "--check", code=1)
 
 
 @pytest.mark.full

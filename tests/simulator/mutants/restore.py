@@ -93,13 +93,14 @@ MUTANTS: Final = (
         "sweep_goes_by_the_newest_round",
         "The sweep deletes the objects that the newest round does not need.",
         "The older rounds that are kept for `--at` need them.",
-        rewrite(Sweeper, "sweep", ("await self._oldest_image(kept) or last.image", "last.image")),
+        rewrite(Sweeper, "sweep", ("await oldest_image(bucket, kept) or last.image", "last.image")),
     ),
     _mutant(
         "rehearsal_takes_over",
         "A restored cluster deletes below the old prefix without `--take-over`.",
         "The old cluster may still be running.",
         rewrite(Sweeper, "sweep", ("last.name.cluster_id, OWNS)", 'last.name.cluster_id, "rounds/restored-from-")')),
+        rewrite(Sweeper, "_sweep_old_clusters", ("{OWNS}", "rounds/restored-from-")),
         rule="B13",
     ),
     _mutant(

@@ -28,11 +28,11 @@ from klamm.client import (
     ResourceType,
 )
 from klamm.controller.recovery.plan import RecoveryError
+from klamm.deploy.node.lineage import take_over
 from klamm.deploy.node.restore import _describe
-from klamm.deploy.node.restoring import take_over
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.offset_gaps import OFFSET_GAPS, Gaps
-from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.problems_pb2 import Problem, ProblemKind
 from klamm.proto.rounds_pb2 import RoundResponse
 from simulator.schedule import AUTHORIZER
 from simulator.worlds.cluster import ClusterWorld, simulate
@@ -100,6 +100,11 @@ class Cluster:
         await machine_of(other.world).restore(**arguments)
         await start(other.world)
         return other
+
+    def problems(self, kind: int) -> list[Problem]:
+        servers = [node.server for node in self.world.brokers.values() if node.server is not None]
+        reports = [server.components.replica_manager.partitions.problems.current() for server in servers]
+        return [problem for report in reports for problem in report if problem.kind == kind]
 
     def is_behind(self) -> str:
         server = self.world.brokers[1].server
@@ -252,6 +257,7 @@ def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest
         await start(other.world)
         assert await other.values() == numbered(range(30))
         other.lose()
+        it.bucket.objects = {key: data for key, data in it.bucket.objects.items() if key.startswith(cluster_id)}
         await asyncio.sleep(70)
         left = [key for key in it.bucket.objects if key.startswith(cluster_id) and "/markers/" not in key]
         assert left == [each.key for each in round_names(left)][-1:]
@@ -318,7 +324,8 @@ def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_a
         await it.admin(lambda admin: admin.delete_topics(["t"]))
         await asyncio.sleep(15)
         prefix = rounds_of(it.world)._bucket.prefix
-        assert all(key.startswith(prefix) and "/logs/" not in key for key in it.bucket.objects)
+        left = [key for key in it.bucket.objects if not key.endswith("/replaced")]
+        assert all(key.startswith(prefix) and "/logs/" not in key for key in left)
 
     run(scenario, retention_ms=0)
 

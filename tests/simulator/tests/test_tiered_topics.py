@@ -213,7 +213,7 @@ def test_a_damaged_object_stops_its_readers_until_it_is_given_up() -> None:
             with pytest.raises(CorruptRecordError):
                 await consumer.getone()
         await asyncio.sleep(2)
-        assert it.problems() == {ProblemKind.BUCKET_DAMAGED}
+        assert it.problems() == {ProblemKind.BUCKET_DAMAGED, ProblemKind.BACKUP_BEHIND}
         await it.admin.delete_records({T: name.end_offset + 1})
         await asyncio.sleep(5)
         assert await it.read() == list(range(name.end_offset + 1, 60)) and not it.problems()
@@ -430,7 +430,7 @@ def test_b11_a_former_leader_does_not_report_an_object_that_was_replaced() -> No
         with suppress(KafkaError):
             await it.read()
         await asyncio.sleep(2)
-        assert it.problems() == {ProblemKind.BUCKET_DAMAGED}
+        assert it.problems() == {ProblemKind.BUCKET_DAMAGED, ProblemKind.BACKUP_BEHIND}
         node.pause()
         await asyncio.sleep(10)
         await it.write(30)

@@ -17,11 +17,12 @@ from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
 from klamm.broker.bucket.object_list import ObjectList
-from klamm.broker.bucket.round_objects import OWNS, RESTORED_FROM, round_names
+from klamm.broker.bucket.round_objects import OWNS, REPLACED, RESTORED_FROM, round_names
 from klamm.broker.tiering.rounds import Rounds
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.controller.config import ControllerConfig
-from klamm.deploy.node.restoring import Machine, Restored, take_over
+from klamm.deploy.node.lineage import take_over
+from klamm.deploy.node.restoring import Machine, Restored
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
 from simulator.machine.process import Process
@@ -370,7 +371,7 @@ class RestoreWorld:
             await asyncio.sleep(0.5)
             self._check()
             if (last := rounds.last) is not None:
-                needed = {last.name.key, *(each.key for each in last.state.tails)}
+                needed = {f"{self.cluster_id}/{REPLACED}", last.name.key, *(each.key for each in last.state.tails)}
                 for record in last.image.remote_logs.values():
                     needed |= {each.key for each in (await ObjectList.load(self.bucket, record)).objects}
                 ours = {key for key in self.bucket.objects if key.startswith((cluster_id, self.cluster_id))}

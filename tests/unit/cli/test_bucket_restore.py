@@ -20,6 +20,13 @@ def test_a_wrong_value_is_named_and_leaves_no_cluster(option: str, tmp_path: Pat
     assert not list(tmp_path.rglob("*.properties"))
 
 
+@pytest.mark.parametrize("option", ["--check", "--rehearse"])
+def test_what_only_reads_the_bucket_cannot_take_over(option: str, tmp_path: Path) -> None:
+    refused = run_klamm("restore", tmp_path.as_uri(), option, "--take-over", folder=tmp_path, is_known=True)
+    assert refused.returncode == 2
+    assert option in refused.stderr
+
+
 def test_a_wrong_url_is_not_blamed_on_an_option_of_another_command(tmp_path: Path) -> None:
     refused = run_klamm("restore", "ftp://host/bucket", folder=tmp_path, is_known=True)
     assert refused.returncode == 2

@@ -120,6 +120,7 @@ async def test_a_put_removes_what_a_crash_has_left_but_not_what_is_being_written
     ("status", "code", "expected"),
     [
         (403, "InvalidAccessKeyId", "403 InvalidAccessKeyId"),
+        (400, "InvalidRequest</Code><Code>Put Object requests with Object Lock parameters", "AWS_CHECKSUM_ALGORITHM"),
         (404, "NoSuchBucket", "404 NoSuchBucket"),
         (404, "NoSuchKey", "is missing"),
         (0, "", "no answer"),
