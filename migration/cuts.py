@@ -158,7 +158,7 @@ class Cuts:
             for copy in copies.values():
                 copy.note.cut_ms = cut.time_ms
 
-        starts = {}
+        starts: dict[TopicPartition | tuple[str, int], int] = {}
         for name, copy in copies.items():
             main_topic = name.topic.rpartition(".")[0]
             is_held = name.topic in cut.delay_topics and cut.incomplete & {main_topic, main_topic + LADDER_SUFFIX}

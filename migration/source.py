@@ -507,7 +507,8 @@ class Source:
     def _check_cluster(self, connection: Connection, address: BrokerAddress) -> None:
         """Closes a new connection and raises an error if another cluster has taken the source's address."""
         request = _build(MetadataRequest, topics=(), include_topic_authorized_operations=False)
-        cluster_id = connection.call(request, load_response_from_request(request)).cluster_id or "unknown"
+        metadata: Any = connection.call(request, load_response_from_request(request))
+        cluster_id = metadata.cluster_id or "unknown"
         self.cluster_id = self.cluster_id or cluster_id
         if cluster_id != self.cluster_id:
             connection.close()

@@ -23,6 +23,7 @@ from ..client import (
     UnknownTopicOrPartitionError,
 )
 from ..client.structs import SCHEMAS_TOPIC
+from ..proto.copies import earlier_topic_ids
 from ..transport.timeouts import GrowingTimeouts
 from .log import LogError, LogInfo, LogRecord, UnusableTopicError
 from .records import CLEANUP_HEADERS
@@ -79,12 +80,13 @@ class ClusterLog:
         """
         topic = await self._find_or_create()
         self._topic_id = topic.topic_id.hex
-        retention_ms = await self._check_settings(topic)
+        settings = await self._check_settings(topic)
+        earlier_ids = tuple(earlier.replace("-", "") for earlier in earlier_topic_ids(str(topic.topic_id), settings))
         cluster = await self._admin.describe_cluster()
         await self._producer.start()
         await self._consumer.start()
         self._consumer.assign([self._partition])
-        return LogInfo(cluster.cluster_id, self._topic_id, retention_ms / 1000)
+        return LogInfo(cluster.cluster_id, self._topic_id, int(settings["delete.retention.ms"]) / 1000, earlier_ids)
 
     async def end_offset(self) -> int:
         """Returns the end offset of the topic. See `Log`."""
@@ -128,8 +130,8 @@ class ClusterLog:
             await asyncio.sleep(0.02)
         return (await self._admin.describe_topics([self._topic]))[0]
 
-    async def _check_settings(self, topic: TopicInfo) -> int:
-        """Returns `delete.retention.ms`."""
+    async def _check_settings(self, topic: TopicInfo) -> dict[str, str]:
+        """Checks the settings of the topic, and returns them."""
         name = self._topic
         if len(topic.partitions) != 1:
             raise UnusableTopicError(
@@ -164,7 +166,7 @@ class ClusterLog:
                     f"schemas, and the registry may not change that: {error}. Run `klamm topics alter {name} "
                     "--config flush.messages=1`."
                 ) from None
-        return retention_ms
+        return settings
 
     @asynccontextmanager
     async def _errors(self) -> AsyncIterator[None]:

@@ -105,7 +105,7 @@ class Follower:
         replay.advance_to(position)
 
     def _new_replay(self) -> Replay:
-        return Replay(State(self._default_level), self._info.topic_id, self._counters)
+        return Replay(State(self._default_level), self._info.topic_id, self._counters, self._info.earlier_topic_ids)
 
 
 def _has_gap(replay: Replay, records: Sequence[LogRecord], position: int) -> bool:

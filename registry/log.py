@@ -35,6 +35,7 @@ class LogInfo(NamedTuple):
     cluster_id: str
     topic_id: str
     tombstone_retention_s: float
+    earlier_topic_ids: tuple[str, ...] = ()  # of the topics that this one was copied from, with their offsets
 
 
 class Log(Protocol):

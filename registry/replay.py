@@ -37,11 +37,11 @@ class _Stored:
 class Replay:
     """Reads one topic from its start."""
 
-    def __init__(self, state: State, topic_id: str, counters: Counter[str]) -> None:
+    def __init__(self, state: State, topic_id: str, counters: Counter[str], earlier_ids: tuple[str, ...] = ()) -> None:
         self.state = state
         self.position = 0  # the next offset to read
         self.bytes_by_owner: Counter[str] = Counter()
-        self._topic_id = topic_id
+        self._topic_ids = (topic_id, *earlier_ids)
         self._counters = counters
         self._current: dict[Item, _Stored] = {}
         self._obsolete: dict[bytes, _Stored] = {}
@@ -149,7 +149,7 @@ class Replay:
 
     def _skip(self, key: Key, key_bytes: bytes, offset: int) -> None:
         self._counters["void_records"] += 1
-        if key.topic == self._topic_id:
+        if key.topic in self._topic_ids:
             self._retire(_Stored(key.item, key_bytes))
         else:
             self._misplaced[key_bytes] = key

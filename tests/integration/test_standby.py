@@ -86,9 +86,9 @@ class Site:
 
 
 @contextmanager
-def new_site() -> Iterator[Site]:
+def new_site(*, bucket: bool = False) -> Iterator[Site]:
     with (
-        LocalCluster(1, 1, combined=True, spare=False, settings=OPEN) as cluster,
+        LocalCluster(1, 1, combined=True, spare=False, bucket=bucket, settings=OPEN) as cluster,
         Admin(bootstrap_servers=cluster.bootstrap_servers) as admin,
     ):
         yield Site(cluster, admin)
@@ -212,12 +212,40 @@ def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> N
 
 
 @pytest.mark.full
+def test_the_copier_continues_after_a_restore_of_either_side() -> None:
+    with new_site(bucket=True) as primary, new_site(bucket=True) as standby:
+        for topic in ("orders", "invoices"):
+            primary.kafka.create(topic)
+        primary.bill(b"open", commits=False)
+        standby.migrate("copy --once", primary)
+        # A record that has reached the standby, but not the primary's bucket.
+        [orders] = standby.admin.describe_topics(["orders"])
+        standby.admin.append_copy(ORDERS, orders.topic_id, 0, bytes(record_batch([b"newest"])))
+        for site in (primary, standby):
+            site.cluster.stop()
+            site.cluster.restore_from_bucket()
+        primary.bill(b"new")
+        primary.kafka.write("orders", [(None, b"of another history")])
+
+        output = standby.migrate("copy --once", primary, exit_code=1)
+        assert "--again orders" in output
+        assert "--again invoices" not in output
+        assert standby.values("invoices") == [b"new"]
+        assert standby.values("orders") == [b"newest"]
+
+
+@pytest.mark.full
 def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
     def register(site: Site, text: str) -> int:
         with SchemaRegistryClient({"url": site.cluster.add_registry()}) as registry:
             return registry.register_schema("orders-value", Schema(text))
 
     schemas = {register(primary, '"int"'): '"int"'}
+    registry_name = primary.cluster.layout.registries[0].name
+    primary.cluster.kill(registry_name)
+    [(_, _, key, value, _)] = [record for record in primary.kafka.read("_schemas") if b"orders-value" in record[2]]
+    lost_race = json.dumps(json.loads(key) | {"node": 1}).encode()
+    primary.kafka.write("_schemas", [(lost_race, value)])
     primary.admin.ensure_delays("orders")
     with Producer(bootstrap_servers=primary.cluster.bootstrap_servers) as producer:
         producer.send("orders", b"later", delay=3600).get()
@@ -225,8 +253,6 @@ def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
     primary.bill(b"aborted", commits=False)
     standby.migrate("copy --once", primary)
     primary.kafka.write("invoices", [(None, b"lost")])
-    registry_name = primary.cluster.layout.registries[0].name
-    primary.cluster.kill(registry_name)
 
     run_shell(sample("standby-promote"), tmp_path, standby.variables)
     standby.bill(b"during")
