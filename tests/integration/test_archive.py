@@ -44,6 +44,7 @@ from klamm.proto.access_control import (
     Permission,
     ResourceType,
 )
+from klamm.proto.copies import TOPIC_IDS
 from klamm.proto.errors import (
     ClusterAuthorizationFailedError,
     SaslAuthenticationFailedError,
@@ -240,7 +241,10 @@ def test_limits_of_a_topic_do_not_keep_its_records_from_coming_back(source: str,
         assert said[0] == "strict: the replication factor is 1, not 3: the cluster has no more brokers"
         resource = ConfigResource(ConfigResourceType.TOPIC, "strict")
         entries = admin.describe_configs([resource])[resource]
-        assert {entry.name: entry.value for entry in entries if entry.source == "TOPIC"} == limits | {OFFSET_GAPS: ANY}
+        assert {entry.name: entry.value for entry in entries if entry.source == "TOPIC"} == limits | {
+            OFFSET_GAPS: ANY,
+            TOPIC_IDS: ANY,
+        }
         with Consumer(bootstrap_servers=source) as consumer:
             partition = TopicPartition("strict", 0)
             while consumer.beginning_offsets([partition])[partition] < 2:  # until retention has deleted them
@@ -448,7 +452,7 @@ def test_a_topic_that_has_come_back_empty_gets_all_records(source: str, tmp_path
         admin.create_topics([NewTopic("large", 1, 1, topic_configs={"retention.bytes": "1"})])
         assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
         assert [gap.start for gap in admin.describe_topics(["large"])[0].partitions[0].gaps] == [3]
-        assert own_settings(admin, "large") == limits | {OFFSET_GAPS: ANY}
+        assert own_settings(admin, "large") == limits | {OFFSET_GAPS: ANY, TOPIC_IDS: ANY}
         admin.delete_topics(["large"])
 
 
