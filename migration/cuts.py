@@ -31,6 +31,7 @@ class _Cut:
     needed: dict[TopicPartition, Bounds] = field(default_factory=dict)
     needed_ms: int = 0
     undecided: Collection[int] = ()  # producers whose open transactions cannot have committed any of the offsets
+    blocked_by: int | None = None  # a producer whose marker is missing in a copy that has caught up
     incomplete: set[str] = field(default_factory=set)  # topics whose copies will not get all that is needed
 
 
@@ -69,7 +70,7 @@ class Cuts:
             for number in range(topic.partitions)
             if name not in stopped
         }
-        if self._cut is not None and self._cut.needed.keys() <= partitions:
+        if self._cut is not None and self._cut.needed.keys() <= partitions and not self._is_stuck(self._cut):
             self._cut.offsets = _lower_offsets(self._cut.offsets, offsets)
             return
 
@@ -92,6 +93,7 @@ class Cuts:
             return
         self._cut = None  # after an error, the skips would be forgotten
         self._allow_for(cut, skips)
+        cut.blocked_by = None
         for name, needed in cut.needed.items():
             copy = copies.get(name)
             has_shrunk = copy is not None and copy.note.caught_up_ms > cut.needed_ms and copy.end < needed.end
@@ -104,6 +106,10 @@ class Cuts:
             self._apply(cut)
         else:
             self._cut = cut
+
+    def _is_stuck(self, cut: _Cut) -> bool:
+        """Returns True if the cut waits for a transaction that began while it was read. A new one would not wait."""
+        return cut.blocked_by is not None and cut.blocked_by in self._migration.source.undecided_producers()
 
     def _read_ends(self, cut: _Cut, starts: Mapping[TopicPartition, int]) -> None:
         source = self._migration.source
@@ -141,6 +147,8 @@ class Cuts:
             for producer in producers:
                 start = producer.current_transaction_start_offset
                 if start is not None and start < awaited[name].end and producer.producer_id not in cut.undecided:
+                    if copies[name].note.caught_up_ms > cut.needed_ms:
+                        cut.blocked_by = producer.producer_id
                     return False
         # A skip aborts the open transactions of its partition.
         return not any(_is_needed(skipped, awaited[name]) for name in unstable for skipped in copies[name].skips.copy())

@@ -9,3 +9,7 @@ from simulator.worlds.standby import play
 @pytest.mark.parametrize("seed", range(20))
 def test_rule_50_a_standby_never_has_done_without_the_result(seed: int) -> None:
     play(seed)
+
+
+def test_a_transaction_that_begins_during_a_cut_does_not_hold_the_groups() -> None:
+    play(229)
