@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.replication import copies
-from klamm.broker.tiering import rules
+from klamm.broker.tiering.uploader import Uploader
 from simulator.mutants.mutant import Change, Mutant, rewrite
+
+_AS_PROMOTED: Final = '__import__("dataclasses").replace(partition.config, klamm_copy_of="")'
 
 
 def _mutant(name: str, does: str, breaks: str, *changes: Change, world: str = "copies") -> Mutant:
@@ -28,9 +30,9 @@ MUTANTS: Final = (
     ),
     _mutant(
         "tiered_copy_has_retention",
-        "The leader of a tiered copy applies retention.bytes to the bucket.",
+        "The leader of a tiered copy applies its retention to the bucket.",
         "The copy lacks records that its source still has.",
-        rewrite(rules, "retained_from", ("config.has_retention and config.retention_bytes", "config.retention_bytes")),
+        rewrite(Uploader, "_next_record", ("retained_from(partition.config,", f"retained_from({_AS_PROMOTED},")),
         world="tiered_copies",
     ),
 )
