@@ -104,8 +104,11 @@ nav:
           - testing/other-languages.md
       - Run in production:
           - operations/index.md
+          - operations/disaster-recovery.md
           - operations/backups.md
           - operations/object-storage.md
+          - operations/standby.md
+          - operations/offset-gaps.md
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/containers.md
@@ -116,8 +119,6 @@ nav:
           - operations/disks.md
           - operations/scaling.md
           - operations/migration.md
-          - operations/standby.md
-          - operations/offset-gaps.md
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md
