@@ -50,6 +50,8 @@ class MetadataCache:
 
     def __init__(self) -> None:
         self.cluster_id: str | None = None
+        self.is_cluster_replaced = False  # another cluster has responded than at first
+        self._first_cluster_id = ""
         self.controller_id: int | None = None
         self.end_offset = -1
         self.brokers: dict[int, BrokerInfo] = {}
@@ -98,6 +100,9 @@ class MetadataCache:
             self.end_offset = -1
         before = (self.brokers, self._topics, dict(self.topic_errors))
         self.cluster_id = response.cluster_id
+        if response.cluster_id:  # a broker without metadata has none
+            self._first_cluster_id = self._first_cluster_id or response.cluster_id
+            self.is_cluster_replaced |= response.cluster_id != self._first_cluster_id
         if end_offset >= self.end_offset:
             self.end_offset = end_offset
             self.controller_id = response.controller_id if response.controller_id != NONE_ID else None

@@ -17,7 +17,7 @@ from uuid import UUID
 
 from ...proto.broker_pb2 import PartitionProduceRequest, PartitionProduceResponse, ProduceRequest
 from ...proto.delays import INBOX_SUFFIX
-from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NetworkError, error_for
+from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, NetworkError, SchemaRegistryError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX
 from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
@@ -50,6 +50,10 @@ _FEW_PARTITIONS: Final = 200
 _MAYBE_IN_EARLIER_LOG: Final = "an earlier leader may have written it"
 _EARLIER_ONES_GONE: Final = "earlier records of the transaction are gone; were they or the topic deleted?"
 _MAYBE_WRITTEN: Final = "it may have been written by an earlier attempt"
+_SCHEMAS_MAY_BE_LOST: Final = (
+    "the cluster was restored or replaced, so its registry may lack the schemas that this producer has registered, "
+    "and nobody could read its records; restart the program"
+)
 _OUTCOME_UNKNOWN: Final = frozenset(
     {
         ErrorCode.REQUEST_TIMED_OUT,
@@ -189,6 +193,9 @@ class Sender:
         self._pump_due = False
         if self.closed:
             return
+        if self._cluster.cache.is_cluster_replaced and self._config.serializer.caches_schema_ids:
+            self._fail_for_lost_schemas()
+            return
         now_ms = self._clock.monotonic_ms()
         if self._accumulator.active and self._tick is None:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
@@ -232,6 +239,15 @@ class Sender:
         if leaderless:
             self._metadata.want()
         self._set_timer(now_ms, next_ms)
+
+    def _fail_for_lost_schemas(self) -> None:
+        """Fails all unfinished batches. Registering the schemas again would not help, as they would get other ids."""
+        with self._accumulator.lock, self._accumulator.busy:
+            for queue in list(self._accumulator.active.values()):
+                for batch in [*queue.in_flight, *queue.waiting]:
+                    message = f"{_SCHEMAS_MAY_BE_LOST}; {_MAYBE_WRITTEN}" if batch.attempts else _SCHEMAS_MAY_BE_LOST
+                    self._fail(queue, batch, SchemaRegistryError(message))
+        self._deliver()
 
     def _note_missing(self, topic: str) -> None:
         """Notes that records wait for this topic. After a deletion, that is its first use, as with Kafka's clients."""
@@ -413,9 +429,9 @@ class Sender:
         """Returns True if the broker that refused the batch has named the new leader. Otherwise, new metadata is
         needed.
         """
-        hinted = response.HasField("current_leader") and self._cluster.cache.note_leader(
-            queue.topic_partition, response.current_leader
-        )
+        # A hint does not show that the cluster was replaced, which a producer with schema ids must know first.
+        may_use_hint = response.HasField("current_leader") and not self._config.serializer.caches_schema_ids
+        hinted = may_use_hint and self._cluster.cache.note_leader(queue.topic_partition, response.current_leader)
         if hinted:
             self._cluster.notify()
         else:

@@ -30,6 +30,11 @@ def is_async(serializer: Any) -> bool:
     return has_async_base or inspect.iscoroutinefunction(serializer.__call__)
 
 
+def uses_registry(serializer: Any) -> bool:
+    """Returns True for the classes of Avro, Protobuf and JSON Schema, and for those that are derived from them."""
+    return any(base.__module__.startswith("confluent_kafka.schema_registry.") for base in type(serializer).__mro__)
+
+
 def with_context(serializer: Any, part: Part) -> Callable[[Any, str, HeaderList], Any]:
     """Returns a function that calls the serializer with its `SerializationContext`."""
     module = sys.modules[_MODULE]

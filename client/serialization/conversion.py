@@ -27,6 +27,8 @@ class Conversion:
     """True if only `convert_async` works."""
     allows_none: bool = True
     """If False, a consumer takes a record without this part for a bad one."""
+    caches_schema_ids: bool = False
+    """True if it asks a registry for the id of a schema only once."""
 
     async def on_event_loop(self, content: Any, topic: str, headers: HeaderList) -> Any:
         """Converts with the function that suits an event loop."""

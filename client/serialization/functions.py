@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from ...proto.errors import KafkaConfigurationError
@@ -17,7 +18,8 @@ def function_conversion(function: Any, part: Part, direction: Direction) -> Conv
     :raises KafkaConfigurationError: it is neither a function nor an object with that method
     """
     if confluent.is_serializer(function):
-        return _conversion(confluent.with_context(function, part), is_async=confluent.is_async(function))
+        conversion = _conversion(confluent.with_context(function, part), is_async=confluent.is_async(function))
+        return replace(conversion, caches_schema_ids=confluent.uses_registry(function))
     if callable(function):
         is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         return _conversion(lambda content, _topic, _headers: function(content), is_async=is_async)

@@ -19,6 +19,7 @@ class RecordSerializer(RecordConversion):
         super().__init__(for_key, for_value)
         self.converts = bool(self._conversions)
         """False if the producer takes only bytes."""
+        self.caches_schema_ids = any(conversion.caches_schema_ids for conversion in self._conversions)
 
     def serialize(self, topic: str, key: Any, value: Any, headers: Headers | None) -> Serialized:
         """Returns the key, the value, and the headers, which a serializer may have changed.

@@ -23,7 +23,7 @@ def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, sch
     if registry is None or (isinstance(model, TextModel) and schema is None):
         return Conversion(_Writer(model, part, lambda _topic: model.checked_encoder()).write)
     writer = _Writer(model, part, registry.writer(model, part, schema))
-    return Conversion(writer.write, writer.write_async)
+    return Conversion(writer.write, writer.write_async, caches_schema_ids=True)
 
 
 def typed_reading(model: Model, part: Part, registry: SchemaRegistry | None, schema: SchemaSource | None) -> Conversion:

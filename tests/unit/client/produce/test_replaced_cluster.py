@@ -1,0 +1,67 @@
+"""A restore or a failover can lose the newest schemas, whose ids a running producer still knows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.serialization import StringSerializer
+from harness.fake_broker import FakeCluster
+from harness.serialization import canned_registry
+from klamm.client import AsyncProducer, SchemaRegistryError
+from klamm.schemas import Registry
+
+SCHEMA = r'{"subject": "orders-value", "id": 1, "version": 1, "schema": "\"string\""}'
+
+
+@pytest.fixture(params=["klamm", "confluent"])
+def with_schemas(request: pytest.FixtureRequest) -> Iterator[dict[str, Any]]:
+    if request.param == "confluent":
+        client = SchemaRegistryClient.new_client({"url": "mock://"})
+        yield {"value_serializer": AvroSerializer(client, '"string"')}
+        return
+    with canned_registry(200, SCHEMA) as url:
+        yield {"value_type": str, "value_schema": "latest", "registry": Registry(url)}
+
+
+def restore(cluster: FakeCluster) -> None:
+    """The restored cluster has the same addresses and topic ids, and higher leader epochs."""
+    cluster.cluster_id = "restored"
+    cluster.move_leader("orders", 0, to=0)
+
+
+def test_a_producer_with_schema_ids_follows_a_new_leader_but_not_a_new_cluster(with_schemas: Any) -> None:
+    async def scenario() -> None:
+        async with FakeCluster() as cluster:
+            [partition] = cluster.create_topic("orders")
+            async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **with_schemas) as producer:
+                await producer.send_and_wait("orders", "tea")
+                cluster.move_leader("orders", 0, to=1)
+                await producer.send_and_wait("orders", "milk")
+                restore(cluster)
+                for item in ("rice", "salt"):
+                    with pytest.raises(SchemaRegistryError):
+                        await producer.send_and_wait("orders", item)
+            assert partition.end_offset == 2
+
+    asyncio.run(scenario())
+
+
+def test_any_other_producer_follows_a_new_cluster() -> None:
+    async def scenario() -> None:
+        async with FakeCluster() as cluster:
+            [partition] = cluster.create_topic("orders")
+            cluster.create_topic("refunds")
+            servers = cluster.bootstrap_servers
+            async with AsyncProducer(bootstrap_servers=servers, value_serializer=StringSerializer()) as producer:
+                await producer.send_and_wait("orders", "tea")
+                restore(cluster)
+                await producer.send_and_wait("refunds", "tea")  # which needs metadata, and so shows the new id
+                await producer.send_and_wait("orders", "milk")
+            assert partition.end_offset == 2
+
+    asyncio.run(scenario())
