@@ -259,6 +259,8 @@ class Sink(ConsumerRebalanceListener):
             self._must_rewind = True
             if not isinstance(error, OffsetOutOfRangeError):
                 raise
+            if self._source.topic_id(self._topic) != self._table.topic_id:
+                return  # the next commit follows a copy, or refuses the topic
             starts = self._source.beginning_offsets(self._names(self._reached)).items()
             if was_placed and all(start <= self._reached[name.partition] for name, start in starts):
                 raise SinkError(f"{self._topic} has lost records that were already read: {error}") from error
@@ -292,8 +294,8 @@ class Sink(ConsumerRebalanceListener):
 
     def _commit(self) -> None:
         """Commits what was read, checks that the table agrees with this sink, and does the upkeep."""
-        if self._source.topic_id(self._topic) != self._topic_id:
-            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
+        if (topic_id := self._source.topic_id(self._topic)) != self._table.topic_id:
+            self._follow_copy(topic_id)
         if moved := {
             partition: offset for partition, offset in self._reached.items() if offset != self._begun[partition]
         }:
@@ -307,6 +309,28 @@ class Sink(ConsumerRebalanceListener):
         if self._upkeep and 0 in self._begun:  # of several sinks, the one with partition 0 does it
             self._maintain()
         self._due_s = time.monotonic() + self._every_s
+
+    def _follow_copy(self, topic_id: str) -> None:
+        """Goes on from the table's offsets in a copy of the topic, to which the address leads after a failover.
+
+        :raises SinkError: the topic with this id is no such copy
+        """
+        earlier_ids = earlier_topic_ids(topic_id, self._source.topic_settings(self._topic))
+        if self._table.topic_id not in earlier_ids:
+            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
+        logger.info("Going on from the table's offsets, because a copy has replaced %s", self._topic)
+
+        # It is not known which of the two topics each batch came from.
+        self._batches = []
+        self._bytes = 0
+        self._begun = {}
+        self._reached = {}
+        self._must_rewind = True
+
+        self._topic_id = topic_id
+        self._earlier_ids = earlier_ids
+        self._errors = None
+        self._table = self._table_named(self._progress.table, self._upsert)
 
     def _commit_batches(self, moved: Mapping[int, int]) -> None:
         """Offers the batches and the new offsets to the table. The batches are dropped even if the table refuses."""

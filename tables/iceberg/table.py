@@ -56,7 +56,7 @@ class SinkTable:
         earlier_ids: Collection[str] = (),
     ):
         self._name = name
-        self._topic_id = topic_id
+        self.topic_id = topic_id
         self._earlier_ids = earlier_ids
         self._upsert = upsert
         self._prefix = prefix
@@ -166,7 +166,7 @@ class SinkTable:
 
     def _stage_properties(self, change: Change, offsets: Mapping[int, int]) -> None:
         """Stages the offsets and settings as properties, and removes the offsets that a rollback has undone."""
-        stored = {f"{_OFFSET}{self._topic_id}.{partition}": str(offset) for partition, offset in offsets.items()}
+        stored = {f"{_OFFSET}{self.topic_id}.{partition}": str(offset) for partition, offset in offsets.items()}
         if undone := [key for key in self.iceberg.properties if key.startswith(_OFFSET) and key not in stored]:
             change.remove_properties(*undone)
         change.set_properties(stored | self._settings)
