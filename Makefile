@@ -4,7 +4,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 
 .PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
-.PHONY: test test-all check simulate chaos bench proto docs site wheels clean
+.PHONY: test test-all check simulate chaos disasters bench proto docs site wheels clean
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
 export PYTHONDONTWRITEBYTECODE =
@@ -125,6 +125,10 @@ chaos: dev  ## inject faults into a cluster of real processes and check the resu
 	PYTHONPATH=tests $(BIN)/python -m campaigns $(or $(CAMPAIGN),chaos) $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))
+
+disasters: dev  ## restore a cluster and fail over to a standby while clients keep running, and check what is lost; takes RESTORES=10, FAILOVERS=10, SEED, and STORE=folder, garage or seaweedfs
+	PYTHONPATH=tests $(BIN)/python -m campaigns.restores $(if $(RESTORES),--restores $(RESTORES)) \
+	  $(if $(FAILOVERS),--failovers $(FAILOVERS)) $(if $(SEED),--seed $(SEED)) $(if $(STORE),--store $(STORE))
 
 # Code of newer generators needs newer versions of protobuf and grpcio than Klamm supports. This generator needs Python
 # 3.11 or 3.12 and an old protobuf, so it has its own environment.

@@ -1,0 +1,1 @@
+"""The campaign of disasters: restores and failovers, while the clients keep running."""

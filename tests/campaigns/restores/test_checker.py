@@ -1,0 +1,189 @@
+"""The checker accepts what the pages allow after a disaster, and finds each anomaly."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from campaigns.restores.checker import Anomaly, check
+from campaigns.restores.history import (
+    DELAY_S_MAX,
+    SECOND,
+    Ack,
+    Disaster,
+    History,
+    Kind,
+    OrderRow,
+    Place,
+    Result,
+    account_of,
+    outcome_of,
+    price_of,
+)
+
+OLD, DEAD, SAFE, LAST, NEW = (seconds * SECOND for seconds in (1, 7, 92, 97, 120))
+"""The ids of the writes. Only LAST is in the reported seconds. DEAD gives dead letters and a tombstone."""
+for_both_kinds = pytest.mark.parametrize("kind", Kind)
+
+
+def complete_history(kind: Kind = Kind.RESTORE) -> History:
+    history = History([Disaster(kind, safe_until=95 * SECOND, struck_at=100 * SECOND, ended_at=110 * SECOND)])
+    for offset, write_id in enumerate((OLD, DEAD, SAFE, LAST, NEW)):
+        order = OrderRow(write_id, Place(0, offset), price_of(write_id))
+        history.acked_orders[write_id] = Ack(write_id + 1, order.place)
+        history.orders.append(order)
+        history.table.append(order)
+        history.invoices.append(Result(write_id, write_id + 2, outcome_of(write_id)))
+        history.acked_jobs[write_id] = Ack(write_id + 1)
+        history.jobs.append(write_id)
+        history.job_results.append(Result(write_id, write_id + DELAY_S_MAX * SECOND, outcome_of(write_id)))
+        history.acked_entries[write_id] = Ack(write_id + 1)
+        history.entries.append(write_id)
+        history.balances[account_of(write_id)] = outcome_of(write_id)
+    return history
+
+
+def anomalies(history: History) -> set[Anomaly]:
+    return {finding.anomaly for finding in check(history)}
+
+
+def remove(write_id: int, *lists: list[OrderRow] | list[Result]) -> None:
+    for rows in lists:
+        del rows[[row.id for row in rows].index(write_id)]
+
+
+def lose_order(history: History, write_id: int) -> None:
+    remove(write_id, history.orders, history.table, history.invoices)
+
+
+def lose_job(history: History, write_id: int) -> None:
+    history.jobs.remove(write_id)
+    remove(write_id, history.job_results)
+
+
+def lose_entry(history: History, write_id: int) -> None:
+    history.entries.remove(write_id)
+    del history.balances[account_of(write_id)]
+
+
+@for_both_kinds
+@pytest.mark.parametrize("lose", [lose_order, lose_job, lose_entry])
+@pytest.mark.parametrize("write_id", [SAFE, LAST, NEW])
+def test_only_the_reported_seconds_may_be_lost(kind: Kind, lose: Callable[[History, int], None], write_id: int) -> None:
+    history = complete_history(kind)
+    lose(history, write_id)
+    assert anomalies(history) == (set() if write_id == LAST else {Anomaly.LOST})
+
+
+def test_a_retry_that_the_next_cluster_has_acknowledged_may_not_be_lost() -> None:
+    history = complete_history()
+    history.acked_jobs[LAST] = Ack(NEW)
+    lose_job(history, LAST)
+    assert anomalies(history) == {Anomaly.LOST}
+
+
+@for_both_kinds
+def test_a_report_cannot_excuse_everything(kind: Kind) -> None:
+    history = complete_history(kind)
+    history.disasters[0] = history.disasters[0]._replace(safe_until=0)
+    assert anomalies(history) == {Anomaly.STALE}
+
+
+@for_both_kinds
+@pytest.mark.parametrize("results", ["invoices", "job_results"])
+@pytest.mark.parametrize("write_id", [DEAD, LAST, NEW])
+def test_each_input_that_is_left_needs_its_result(kind: Kind, results: str, write_id: int) -> None:
+    history = complete_history(kind)
+    remove(write_id, getattr(history, results))
+    assert anomalies(history) == {Anomaly.NO_RESULT}
+
+
+def test_the_sink_may_skip_nothing() -> None:
+    history = complete_history()
+    remove(NEW, history.table)
+    assert anomalies(history) == {Anomaly.SKIPPED}
+
+
+def test_the_table_may_keep_a_lost_order_but_invent_none() -> None:
+    history = complete_history()
+    remove(LAST, history.orders, history.invoices)
+    assert not anomalies(history)
+    history.table.append(OrderRow(NEW + 1, Place(1, 0), price_of(NEW + 1)))
+    assert anomalies(history) == {Anomaly.NO_INPUT}
+
+
+@pytest.mark.parametrize("name", ["orders", "table", "invoices", "job_results"])
+@pytest.mark.parametrize("cents", [None, -1])
+def test_wrong_and_unreadable_values_are_found(name: str, cents: int | None) -> None:
+    history = complete_history()
+    rows = getattr(history, name)
+    rows[-1] = rows[-1]._replace(cents=cents)
+    assert anomalies(history) == {Anomaly.MISREAD}
+
+
+@for_both_kinds
+@pytest.mark.parametrize("name", ["orders", "table", "invoices", "entries"])
+def test_duplicates_are_found(kind: Kind, name: str) -> None:
+    history = complete_history(kind)
+    rows = getattr(history, name)
+    rows.append(rows[-1])
+    assert anomalies(history) == {Anomaly.DOUBLED}
+
+
+@for_both_kinds
+@pytest.mark.parametrize("order_id", [OLD, SAFE])
+def test_only_a_failover_may_repeat_an_invoice_and_only_a_recent_one(kind: Kind, order_id: int) -> None:
+    history = complete_history(kind)
+    history.invoices.append(Result(order_id, NEW, outcome_of(order_id)))
+    assert anomalies(history) == (set() if (kind, order_id) == (Kind.FAILOVER, SAFE) else {Anomaly.DOUBLED})
+
+
+@for_both_kinds
+def test_only_a_failover_may_keep_the_invoice_of_a_lost_order(kind: Kind) -> None:
+    history = complete_history(kind)
+    remove(LAST, history.orders)
+    assert anomalies(history) == (set() if kind is Kind.FAILOVER else {Anomaly.NO_INPUT})
+
+
+@for_both_kinds
+@pytest.mark.parametrize("entry", [SAFE, LAST, NEW])
+def test_only_a_failover_may_tear_a_transaction_and_only_a_reported_one(kind: Kind, entry: int) -> None:
+    history = complete_history(kind)
+    del history.balances[account_of(entry)]
+    assert anomalies(history) == (set() if (kind, entry) == (Kind.FAILOVER, LAST) else {Anomaly.TORN})
+
+
+@for_both_kinds
+@pytest.mark.parametrize("order_id", [SAFE, LAST, NEW])
+def test_only_a_failover_may_lose_the_schema_of_an_order_and_only_of_a_reported_one(kind: Kind, order_id: int) -> None:
+    history = complete_history(kind)
+    history.orders = [order._replace(cents=None) if order.id == order_id else order for order in history.orders]
+    assert anomalies(history) == (set() if (kind, order_id) == (Kind.FAILOVER, LAST) else {Anomaly.MISREAD})
+
+
+def test_a_deleted_key_may_not_return() -> None:
+    history = complete_history()
+    history.balances[account_of(DEAD)] = 1
+    assert anomalies(history) == {Anomaly.TORN}
+
+
+def test_the_offset_of_a_lost_order_may_not_be_given_out_again() -> None:
+    history = complete_history()
+    lose_order(history, LAST)
+    history.acked_orders[LAST] = Ack(LAST + 1, history.acked_orders[NEW].place)
+    assert anomalies(history) == {Anomaly.OFFSET_REUSED}
+
+
+def test_an_order_must_keep_its_offset() -> None:
+    history = complete_history()
+    history.acked_orders[OLD] = Ack(OLD + 1, Place(0, 99))
+    assert anomalies(history) == {Anomaly.MOVED}
+
+
+def test_a_job_may_run_twice_but_not_early() -> None:
+    history = complete_history()
+    history.job_results.append(history.job_results[0])
+    assert not anomalies(history)
+    history.job_results.append(Result(OLD, OLD, outcome_of(OLD)))
+    assert anomalies(history) == {Anomaly.EARLY}
