@@ -79,7 +79,8 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
         return 0
     segments = log.segments
     ends = log.segments.ends(log.log_end_offset)
-    if not log.applies_retention:
+    # An inbox or a ladder has no retention that would ever delete an active segment whose records have all moved on.
+    if not log.applies_retention or log.config.writes_log_start:
         count = bisect_right(ends, min(log.log_start_offset, high_watermark))
         return count - (count == len(segments) and not segments.active.size)
     ages = [

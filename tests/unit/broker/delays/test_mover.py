@@ -12,6 +12,7 @@ from harness.record_batches import record_batch
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.delays import backlog, mover
 from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
+from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
@@ -180,6 +181,19 @@ async def test_a_compressible_backlog_takes_at_most_twice_the_disk(leader: Share
                 assert 0 < ratios["t.ladder"] <= 2
                 assert ratios["t.ladder"] <= ratios["t.delayed"]  # which has the batches as they were sent
                 assert 0 < ratios["t"] <= 2
+
+
+@with_share_leader()
+async def test_moved_records_leave_the_disk_even_if_no_more_arrive(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        await ladder.send((None, b"later", DAY_MS))
+        await ladder.until(lambda: not ladder.records("t.delayed", 0))
+
+        for partition in ladder.replicas.partitions.by_name.values():
+            delete_expired_segments(partition.log, 0, partition.high_watermark)
+
+        assert ladder.stored_bytes("t.delayed") == 0
+        assert len(ladder.records("t.ladder", 8)) == 1
 
 
 @with_share_leader()
