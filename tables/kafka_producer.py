@@ -12,7 +12,7 @@ from ..client.structs import Headers
 from ..proto.access_control import Operation
 from ..proto.errors import KafkaError
 from .interfaces import Delivery
-from .kafka_source import klamm_error, klamm_errors, refusal_of
+from .kafka_source import klamm_error, klamm_errors, named_refusals, refusal_of
 
 _DEFAULTS: Final = {
     "enable.idempotence": True,
@@ -47,7 +47,8 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
             settings["transactional.id"] = transactional_id
             settings["transaction.timeout.ms"] = transaction_timeout_ms
         settings.update(kafka)
-        self._kafka = kafka
+        self._settings = settings
+        self._topic: str | None = None  # of the latest record
         with klamm_errors():
             self._producer: Any = ck.Producer(settings)
 
@@ -57,23 +58,31 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
     def send(
         self, topic: str, value: bytes | None, key: bytes | None, headers: Headers | None, *, timestamp_ms: int | None
     ) -> Delivery:
-        delivery = _DeliveryReport(self._kafka)
+        self._topic = topic
+        delivery = _DeliveryReport(self._settings)
         try:
             self._producer.produce(
                 topic, value, key, on_delivery=delivery, timestamp=timestamp_ms or 0, headers=headers
             )
-        except ck.KafkaException as error:
-            raise klamm_error(error.args[0]) from None
+        except ck.KafkaException as failure:  # `named_refusals` would cost as much as the call
+            error = failure.args[0]
+            raise refusal_of(error, self._settings, Operation.WRITE, topic) or klamm_error(error) from None
         return delivery
 
-    @klamm_errors()
     def flush(self) -> None:
-        while self._producer.flush(1):  # in steps, so that Ctrl-C works
-            pass
+        with named_refusals(self._settings, Operation.WRITE, self._topic):
+            try:
+                while self._producer.flush(1):  # in steps, so that Ctrl-C works
+                    pass
+            except SystemError as error:
+                # confluent-kafka 2.16.2 goes on to call delivery reports while a fatal error is being raised.
+                if isinstance(error.__cause__, ck.KafkaException):
+                    raise error.__cause__ from None
+                raise
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        with klamm_errors():
+        with named_refusals(self._settings, Operation.WRITE, None):
             self._producer.init_transactions(_WAIT_S)
             self._producer.begin_transaction()
             try:

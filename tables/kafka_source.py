@@ -44,6 +44,8 @@ _LOCAL_ERRORS: Final[Mapping[int, type[errors.KafkaError]]] = {
     ck.KafkaError._ALL_BROKERS_DOWN: errors.NodeNotReadyError,
     ck.KafkaError._UNKNOWN_PARTITION: errors.UnknownTopicOrPartitionError,
 }
+# A producer that may write to no topic gets the second one when it asks for its id (KIP-679).
+_TOPIC_REFUSALS: Final = (ck.KafkaError.TOPIC_AUTHORIZATION_FAILED, ck.KafkaError.CLUSTER_AUTHORIZATION_FAILED)
 
 
 def klamm_error(error: Any, where: str = "") -> errors.KafkaError:
@@ -66,7 +68,10 @@ def refusal_of(
     user = f"User:{kafka['sasl.username']}" if "sasl.username" in kafka else "the user"
     if error.code() == ck.KafkaError.GROUP_AUTHORIZATION_FAILED:
         return error_for(error.code(), refusal_text(user, operation, ResourceType.GROUP, kafka["group.id"]))
-    if error.code() == ck.KafkaError.TOPIC_AUTHORIZATION_FAILED and topic:
+    if error.code() == ck.KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+        text = refusal_text(user, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, kafka["transactional.id"])
+        return error_for(error.code(), text)
+    if error.code() in _TOPIC_REFUSALS and topic:
         return error_for(error.code(), refusal_text(user, operation, ResourceType.TOPIC, topic))
     return None
 
@@ -78,6 +83,16 @@ def klamm_errors() -> Iterator[None]:
         yield
     except ck.KafkaException as error:
         raise klamm_error(error.args[0]) from None
+
+
+@contextmanager
+def named_refusals(kafka: Mapping[str, Any], operation: Operation, topic: str | None) -> Iterator[None]:
+    """Raises errors like `klamm_errors`, but a refusal names the missing right. See `refusal_of`."""
+    try:
+        yield
+    except ck.KafkaException as failure:
+        error = failure.args[0]
+        raise refusal_of(error, kafka, operation, topic) or klamm_error(error) from None
 
 
 class KafkaSource(AbstractContextManager["KafkaSource"]):
@@ -153,14 +168,14 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def paused(self) -> set[TopicPartition]:
         return set(self._paused)
 
-    @klamm_errors()
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         if offsets:
-            _checked(self._consumer.commit(offsets=_with_offsets(offsets), asynchronous=False))
+            with named_refusals(self._settings, Operation.READ, next(iter(offsets)).topic):
+                self._checked(self._consumer.commit(offsets=_with_offsets(offsets), asynchronous=False))
 
-    @klamm_errors()
     def committed(self, partition: TopicPartition) -> int | None:
-        offsets = _checked(self._consumer.committed([ck.TopicPartition(*partition)], self._timeout_s))
+        with named_refusals(self._settings, Operation.READ, partition.topic):
+            offsets = self._checked(self._consumer.committed([ck.TopicPartition(*partition)], self._timeout_s))
         return None if offsets[partition] < 0 else offsets[partition]
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
@@ -251,11 +266,11 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             for partition, offset in self._offsets(times).items()
         }
 
-    @klamm_errors()
     def _offsets(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
         if not times:
             return {}
-        return _checked(self._consumer.offsets_for_times(_with_offsets(times), self._timeout_s))
+        with named_refusals(self._settings, Operation.READ, next(iter(times)).topic):
+            return self._checked(self._consumer.offsets_for_times(_with_offsets(times), self._timeout_s))
 
     @klamm_errors()
     def partitions_for_topic(self, topic: str) -> set[int] | None:
@@ -273,7 +288,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def topic_id(self, topic: str) -> str:
         admin = AdminClient(self._settings)
         futures = admin.describe_topics(ck.TopicCollection([topic]))
-        topic_id = self._result(futures[topic], Operation.DESCRIBE, topic).topic_id
+        with named_refusals(self._settings, Operation.DESCRIBE, topic):
+            topic_id = futures[topic].result().topic_id
         # As in Java, both halves are signed.
         high = topic_id.get_most_significant_bits() % 2**64
         low = topic_id.get_least_significant_bits() % 2**64
@@ -283,26 +299,19 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def topic_settings(self, topic: str) -> dict[str, str]:
         admin = AdminClient(self._settings)
         (future,) = admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, topic)]).values()
-        entries = self._result(future, Operation.DESCRIBE_CONFIGS, topic)
+        with named_refusals(self._settings, Operation.DESCRIBE_CONFIGS, topic):
+            entries = future.result()
         return {name: entry.value or "" for name, entry in entries.items()}
 
-    def _result(self, future: Any, operation: Operation, topic: str) -> Any:
-        """Returns the result of an admin call that needs this operation on the topic."""
-        try:
-            return future.result()
-        except ck.KafkaException as failure:
-            error = failure.args[0]
-            raise refusal_of(error, self._settings, operation, topic) or klamm_error(error) from None
+    def _checked(self, partitions: list[Any]) -> dict[TopicPartition, int]:
+        """Returns the offsets in a result of confluent-kafka, or raises the first error in it."""
+        for partition in partitions:
+            if partition.error is not None:
+                refusal = refusal_of(partition.error, self._settings, Operation.READ, partition.topic)
+                raise refusal or klamm_error(partition.error, f"{partition.topic}-{partition.partition}: ")
+        return {TopicPartition(partition.topic, partition.partition): partition.offset for partition in partitions}
 
 
 def _with_offsets(offsets: Mapping[TopicPartition, int]) -> list[Any]:
     """Returns partitions of confluent-kafka, each of which carries its offset or its time."""
     return [ck.TopicPartition(*partition, offset) for partition, offset in offsets.items()]
-
-
-def _checked(partitions: list[Any]) -> dict[TopicPartition, int]:
-    """Returns the offsets in a result of confluent-kafka, or raises the first error in it."""
-    for partition in partitions:
-        if partition.error is not None:
-            raise klamm_error(partition.error, f"{partition.topic}-{partition.partition}: ")
-    return {TopicPartition(partition.topic, partition.partition): partition.offset for partition in partitions}

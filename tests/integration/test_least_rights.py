@@ -38,7 +38,7 @@ from klamm.client.structs import LATEST
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.broker_pb2 import DeleteTopicsRequest
-from klamm.tables import scan, sink
+from klamm.tables import scan, sink, write
 from klamm.tasks.dramatiq import KlammBroker
 
 pytestmark = pytest.mark.integration
@@ -174,6 +174,16 @@ def test_dramatiq(admin: Admin, new_user: NewUser, without: str, expected_runs: 
 
 def test_scan(new_user: NewUser) -> None:
     assert items("orders", **new_user("scan").settings) == ["gold", "tea"]
+
+
+def test_refused_writes_with_a_kafka_client(secure_node: LocalCluster, new_user: NewUser) -> None:
+    user = new_user("scan")
+    kafka = secure_node.client_settings("confluent-kafka", user.name)
+    rows = pa.table({"item": ["salt"]})
+    with pytest.raises(KafkaError, match=f"User:{user.name} needs Write on the topic"):
+        write("orders", rows, format="json", kafka=kafka)
+    with pytest.raises(KafkaError, match=f"User:{user.name} needs Write on the transactional id import"):
+        write("orders", rows, format="json", kafka=kafka, transactional_id="import")
 
 
 def test_the_sink(secure_node: LocalCluster, admin: Admin, new_user: NewUser, tmp_path: Path) -> None:
