@@ -211,6 +211,31 @@ def test_a_follower_that_has_not_copied_yet_what_its_missing_records_went_for_go
     assert records(disk.log) == records(first.log)
 
 
+def test_a_follower_that_was_electable_asks_about_its_gaps_only_under_the_next_leader() -> None:
+    """The answer could tell it to start over just as the leader takes it back into the ISR."""
+    leader = CleanedDisk()
+    for index in range(60):
+        append_keyed(leader.log, (b"key-%d" % (index % 5), b"%d" % index * 20))
+    assert leader.clean()
+    partition = follower_of(CleanedDisk(), 0)
+    committed = leader.log.log_end_offset
+    data = leader.log.read(Offset(0), max_bytes=400, end_offset=committed)
+    partition.apply_leader_response(response(partition, records=data, high_watermark=committed, offset_gaps=True))
+
+    def asks_about_gaps(state: PartitionImage) -> bool:
+        partition.follow(state)
+        session = FollowerSession(BrokerId(1), BrokerId(2), Random(1))
+        session.partitions[partition.key] = partition
+        [position] = session.request(BrokerEpoch(1), [partition.key]).positions
+        return position.cleaned_by > 0
+
+    out_of_sync = image(leader=2, isr=(2,), epoch=0)
+    assert asks_about_gaps(out_of_sync)
+    assert not asks_about_gaps(replace(out_of_sync, eligible_leader_replicas=(BrokerId(1),)))
+    assert not asks_about_gaps(out_of_sync)
+    assert asks_about_gaps(image(leader=2, isr=(2,), epoch=1))
+
+
 def test_kip_320_a_consumer_is_not_sent_back_to_where_compaction_has_left_nothing() -> None:
     large = replace(COMPACTED, segment_bytes=3600)  # an empty batch at the end of each segment would show the epoch
     first, disk = CleanedDisk(config=large), CleanedDisk(config=large)
