@@ -27,6 +27,7 @@ from benchmarks import wire
 from harness.http2_connection import PREFACE, data_frame, headers_frame, settings
 from harness.kafka_client import part
 from harness.record_batches import record_batch
+from harness.waiting import wait_for
 from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
 from klamm.proto.errors import ErrorCode
@@ -243,11 +244,8 @@ def _at_coordinator(target: Target, key_type: int) -> socket.socket:
     connection.settimeout(60)
     listing = "list_transactions" if key_type else "list_groups"
     filters = {"state_filters": ("Dead",), "producer_id_filters": ()} if key_type else {}
-    while (
-        wire.call(connection, "find_coordinator", 1, key=GROUP, key_type=key_type).error_code
-        or wire.call(connection, listing, 0, **filters).error_code
-    ):
-        time.sleep(0.1)
+    wait_for(lambda: not wire.call(connection, "find_coordinator", 1, key=GROUP, key_type=key_type).error_code)
+    wait_for(lambda: not wire.call(connection, listing, 0, **filters).error_code)
     return connection
 
 
