@@ -6,12 +6,13 @@ compressors are imported on first use, so that a broker that never needs them sa
 
 from __future__ import annotations
 
+import mmap
 import struct
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from types import ModuleType
-from typing import Final
+from typing import Any, Final
 
 from ..errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
 from ..identifiers import RECORD_BATCH_BYTES_MAX
@@ -211,14 +212,12 @@ def _unzstd(data: bytes, size_bytes_max: int) -> bytes:
 
 
 def _decompress_with_cramjam(
-    codec_name: str, decompress_into: Callable[[bytes, bytearray], int], data: bytes, size_bytes_max: int
+    codec_name: str, decompress_into: Callable[[bytes, Any], int], data: bytes, size_bytes_max: int
 ) -> bytes:
     from cramjam import DecompressionError
 
     # The library has no limit of its own, but reports if the buffer is too small.
-    size = min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max)
-    while True:
-        buffer = bytearray(size)
+    for buffer in _output_buffers(len(data), size_bytes_max):
         try:
             written = decompress_into(data, buffer)
         except (DecompressionError, ValueError) as error:
@@ -226,6 +225,13 @@ def _decompress_with_cramjam(
                 raise CorruptRecordError(f"the records are not {codec_name}: {error}") from error
         else:
             return bytes(memoryview(buffer)[:written])
-        if size >= size_bytes_max:
-            raise _too_much(size_bytes_max)
-        size = min(size * 4, size_bytes_max)
+    raise _too_much(size_bytes_max)
+
+
+def _output_buffers(compressed_bytes: int, size_bytes_max: int) -> Iterator[bytearray | mmap.mmap]:
+    """Yields a buffer that is large enough for most batches, and then one of the largest size."""
+    size = min(max(compressed_bytes * 8, _FIRST_GUESS_MIN), size_bytes_max)
+    yield bytearray(size)
+    if size < size_bytes_max:
+        # Its pages come when the codec writes them. A bytearray would be cleared under the interpreter lock.
+        yield mmap.mmap(-1, size_bytes_max, access=mmap.ACCESS_COPY)
