@@ -147,6 +147,10 @@ class LedPartition:
         self.members[member] = None
         self.state.doubt()  # the group may have been empty, and reset
 
+    def load(self) -> None:
+        """Begins to ask the coordinator for the state, if it is missing or in doubt."""
+        self.state.loaded(self._leader, self._context.clock.monotonic_ms())
+
     def detach(self, member: AttachedMember) -> None:
         """Releases the member's records."""
         del self.members[member]

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 LATE_MS: Final = 1_000
 """A member whose acknowledgement waits for longer is excused, until as long after the response."""
+_ATTACHED_AT_ONCE: Final = 8
 
 
 class Gateway(Protocol):
@@ -122,12 +123,24 @@ class ShareMember:
         It keeps the records that it holds in others.
         """
         self.end_wait()
+        await self._attach_in_steps([name for name in partitions if name not in self._wanted])
         self._wanted = {} if self.is_closed else dict.fromkeys(partitions)
         for name in [name for name in self._attached if name not in self._wanted]:
             core = self._attached[name].state.core
             if core is None or not core.held_ranges(self.member_id):
                 self._attached.pop(name).detach(self)
         return await self.acquire(limits)
+
+    async def _attach_in_steps(self, names: Sequence[TopicIdPartition]) -> None:
+        """Lets other clients be served in between, because each new partition costs a request to the coordinator."""
+        for count, name in enumerate(names, start=1):
+            if self.is_closed:
+                return
+            led = self._led(name)
+            if isinstance(led, LedPartition):
+                led.load()
+            if count % _ATTACHED_AT_ONCE == 0:
+                await asyncio.sleep(0)
 
     async def acquire(self, limits: FetchLimits) -> list[Acquisition]:
         """Returns the partitions that have records or an error, or an empty list if the wait ends first.
