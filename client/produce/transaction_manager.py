@@ -411,6 +411,8 @@ class TransactionManager:
                 attempt=self._next_attempt(),
             ),
         )
+        if any(entry.error_code == ErrorCode.UNKNOWN_TOPIC_ID for entry in response.partitions):
+            await self._check_topic_ids(request)
         retriable: KafkaError | None = None
         for entry in response.partitions:
             code = ErrorCode.of(entry.error_code)
@@ -422,6 +424,17 @@ class TransactionManager:
                 retriable = error
         if retriable is not None:
             raise retriable
+
+    async def _check_topic_ids(self, request: pb.OffsetCommitRequest) -> None:
+        """Checks that a retry can help, because the coordinator just does not know a topic yet.
+
+        :raises TransactionAbortableError: another topic has the name now, as after a failover
+        """
+        await self._cluster.refresh({offset.topic for offset in request.offsets})
+        for offset in request.offsets:
+            topic = self._cluster.cache.topic(offset.topic)
+            if offset.topic_id and topic is not None and topic.topic_id.bytes != offset.topic_id:
+                raise TransactionAbortableError(f"the topic {offset.topic} was replaced after its records were read")
 
     def _ready(self) -> None:
         self.state = State.READY
