@@ -150,8 +150,6 @@ class PartitionCopy:
         if new_batches and not self._is_checked:
             if new_batches[0].header.base_offset < self.end:
                 self._check_last(new_batches.pop(0).header)
-            else:
-                self._check_not_lost()
             self._is_checked = True
 
         if (start := max(source.start, self._source_start)) > self.reached:
@@ -214,14 +212,6 @@ class PartitionCopy:
         if theirs.next_offset != self.end or not is_same:
             raise _DivergedError(f"the source has lost records, and now has others at offset {self.end - 1}")
         self._epoch = theirs.partition_leader_epoch
-
-    def _check_not_lost(self) -> None:
-        """Checks that the source lacks the last copied batch because of compaction, and not because of a restore."""
-        for gap in self.source_gaps:
-            if self.end - 1 in gap:
-                records = self._migration.target.read(self.name, self.end - 1, committed=False).records
-                if any(header.record_count for _, header in batches(records)):
-                    raise _DivergedError(f"the source has lost its records from offset {gap.start} on")
 
     def _find_range(self) -> None:
         """Asks which offsets the source has, after a fetch was out of range."""

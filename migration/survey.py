@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from ..client.structs import SCHEMAS_TOPIC, ClusterInfo
+from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
 from ..cluster.features import TOPIC_IDS_VERSION
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
@@ -15,6 +15,7 @@ from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, sourc
 from ..proto.delays import BINDING, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
+from ..proto.offset_gaps import OFFSET_GAPS, gaps_of
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
@@ -142,10 +143,26 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
     cluster = source.patiently(target.admin.describe_cluster)
     if migration.tier_bytes is not None and (reason := why_not_tiered(cluster)):
         raise KafkaConfigurationError(f"--tier cannot be used, because {reason}")
-    return [
+    pairs = [
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
     ]
+    return [pair._replace(problem=pair.problem or _gap_problem(target, pair)) for pair in pairs]
+
+
+def _gap_problem(target: Target, pair: Pair) -> str:
+    """Says why the copy must not get a new gap of its restored source, or returns "".
+
+    If it has records there, groups and queues would skip them after a promotion.
+    """
+    if pair.target is None or OFFSET_GAPS not in pair.changes:
+        return ""
+    for name, end in target.offsets(pair.partitions, LATEST).items():
+        known = gaps_of(pair.target.settings[OFFSET_GAPS], name.partition)
+        for gap in gaps_of(pair.changes[OFFSET_GAPS], name.partition):
+            if gap not in known and gap.start < end < gap.stop:
+                return f"the source has lost the records of {name} from offset {gap.start} on. {start_over(pair.name)}"
+    return ""
 
 
 def _copies_schemas(migration: Migration, theirs: SourceTopic, ours: TargetTopic | None) -> bool:

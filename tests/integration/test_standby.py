@@ -231,6 +231,10 @@ def test_the_copier_continues_after_a_restore_of_either_side() -> None:
         assert "--again orders" in output
         assert "--again invoices" not in output
         assert standby.values("invoices") == [b"new"]
+
+        standby.admin.alter_consumer_group_offsets("billing", {ORDERS: 0})
+        standby.migrate("promote --force *")
+        assert standby.admin.list_consumer_group_offsets("billing")[ORDERS].offset == 0
         assert standby.values("orders") == [b"newest"]
 
 
