@@ -1,7 +1,7 @@
 """Copies the offsets of consumer groups and share groups.
 
-An offset moves forward only with a cut (`cuts.py`). It moves back or is deleted as soon as the source's is, because
-that only repeats records. An offset that somebody has committed on Klamm never moves back.
+An offset moves forward only with a cut (`cuts.py`). It moves back or is deleted as soon as the source's is,
+unless its group has gone further on Klamm.
 """
 
 from __future__ import annotations
@@ -62,9 +62,8 @@ class GroupCopy:
         """Reads Klamm's groups, and then the source's, which therefore are lower only if they have gone back."""
         topics = {partition.topic for partition in partitions}
         ours = self._migration.target.group_offsets()
-        theirs = self._read_source(topics)
-        if any(name in partitions for group in ours.keys() - theirs.keys() for name in ours[group]):
-            theirs |= self._read_source(topics)  # a list can miss a group whose coordinator is moving
+        groups = source_groups(self._migration, topics)
+        theirs = {Group(group.name, group.is_share_group): group.offsets for group in groups}
         return Reading(theirs, ours)
 
     def take_back(self, reading: Reading, partitions: Collection[TopicPartition]) -> GroupOffsets:
@@ -74,7 +73,8 @@ class GroupCopy:
             theirs = reading.theirs.get(group, {})
             with self._noting_refusal(group):
                 self._store(group, {name: theirs[name] for name in names if name in theirs})
-                self._delete(group, names - theirs.keys(), reading.ours[group].keys())
+                if theirs or self._is_gone(group, names):
+                    self._delete(group, names - theirs.keys(), reading.ours[group].keys())
 
         forward = {group: behind(offsets, reading.ours.get(group, {})) for group, offsets in reading.theirs.items()}
         forward = {group: offsets for group, offsets in forward.items() if offsets}
@@ -89,9 +89,11 @@ class GroupCopy:
                 due = behind(theirs, ours)
                 self._store(group, {name: due[name] for name in due if due[name].offset <= ends.get(name, -1)})
 
-    def _read_source(self, topics: Collection[str]) -> GroupOffsets:
-        groups = source_groups(self._migration, topics)
-        return {Group(group.name, group.is_share_group): group.offsets for group in groups}
+    def _is_gone(self, group: Group, partitions: Collection[TopicPartition]) -> bool:
+        """Returns True if the source confirms that a group which it has not listed has no offsets there."""
+        source = self._migration.source
+        topics = {partition.topic for partition in partitions}
+        return not source.patiently(lambda: source.has_offsets(group.name, topics, is_share_group=group.is_share_group))
 
     def _lowered(self, reading: Reading, partitions: Collection[TopicPartition]) -> dict[Group, set[TopicPartition]]:
         """Returns the partitions in which a group has a copied offset, and the source a lower one or none."""
@@ -106,16 +108,19 @@ class GroupCopy:
 
         lowered = defaultdict(set)
         further = set()
+        in_use = set()  # their offsets expire at the source, but they still need those of their idle partitions
         for name in partitions:
             differences = self._ledger.compare(name, theirs[name], ours[name])
             higher = [group for group, offset in ours[name].items() if offset > theirs[name].get(group, -1)]
             for group in higher:
                 if group in differences.changes:
                     lowered[group].add(name)
-                elif group in differences.kept:
+                else:
+                    in_use.add(group)
+                if group in differences.kept:
                     further.add(group.name)
         self.warnings = [f"The group {name} stays further on Klamm than at the source." for name in sorted(further)]
-        return lowered
+        return {group: names for group, names in lowered.items() if group not in in_use}
 
     def _store(self, group: Group, offsets: _Offsets) -> None:
         if not offsets:

@@ -30,6 +30,7 @@ from kio.schema.describe_share_group_offsets.v0.request import (
 )
 from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserScramCredentialsRequest
 from kio.schema.fetch.v13.request import FetchPartition, FetchRequest, FetchTopic
+from kio.schema.find_coordinator.v3.request import FindCoordinatorRequest
 from kio.schema.list_config_resources.v1.request import ListConfigResourcesRequest
 from kio.schema.list_groups.v4.request import ListGroupsRequest
 from kio.schema.list_offsets.v6 import request as list_offsets_v6
@@ -48,6 +49,7 @@ from ..proto.access_control import AccessControlEntry, Operation, PatternType, P
 from ..proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolError, ConsumerProtocolSubscription
 from ..proto.errors import (
     ErrorCode,
+    GroupIdNotFoundError,
     KafkaConfigurationError,
     KafkaError,
     LeaderNotAvailableError,
@@ -347,11 +349,30 @@ class Source:
                     groups.append(group)
         return groups
 
+    def has_offsets(self, group: str, topics: Collection[str], *, is_share_group: bool) -> bool:
+        """Asks the group's coordinator whether it has offsets in these topics.
+
+        `groups` silently leaves out a group whose coordinator is moving, or that this user may not describe.
+        """
+        if is_share_group and not self._serves(DescribeShareGroupOffsetsRequest):
+            return False
+        coordinator = self._ask_any(FindCoordinatorRequest(key=group)).node_id
+        try:
+            return bool(self._group_offsets(coordinator, group, topics, is_share_group=is_share_group, final=False))
+        except GroupIdNotFoundError:
+            return False
+
     def _read_group(self, broker_id: int, listing: Any, topics: Collection[str], *, final: bool) -> SourceGroup:
         """Returns a group that this broker has listed, with its offsets in these topics."""
-        name = listing.group_id
-        about = f"group {name!r} at the source"
         is_share_group = listing.protocol_type == "share"
+        has_members = listing.group_state not in WITHOUT_MEMBERS
+        offsets = self._group_offsets(broker_id, listing.group_id, topics, is_share_group=is_share_group, final=final)
+        return SourceGroup(listing.group_id, is_share_group, has_members, offsets)
+
+    def _group_offsets(
+        self, broker_id: int, name: str, topics: Collection[str], *, is_share_group: bool, final: bool
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
+        about = f"group {name!r} at the source"
         if is_share_group:
             wanted = _build(DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
             [response] = self._ask(broker_id, DescribeShareGroupOffsetsRequest(groups=(wanted,))).groups
@@ -359,8 +380,7 @@ class Source:
         else:
             request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=final)
             response = self._ask(broker_id, request, about)
-        has_members = listing.group_state not in WITHOUT_MEMBERS
-        return SourceGroup(name, is_share_group, has_members, _offsets_of(response, topics, about))
+        return _offsets_of(response, topics, about)
 
     def _topics_read_by(self, broker_id: int, group_id: str) -> set[str]:
         """Returns the topics that the members of a consumer group read."""
