@@ -5,15 +5,24 @@ After a promotion, operators lock the programs out of the source. That must not 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Set
 from typing import NamedTuple
 
 from ..client.admin.security import ClientQuota
-from ..proto.access_control import AccessControlEntry, AccessControlFilter, PatternType, Permission, ResourceType
+from ..proto.access_control import (
+    ANYTHING,
+    EVERYBODY,
+    AccessControlEntry,
+    AccessControlFilter,
+    PatternType,
+    Permission,
+    ResourceType,
+)
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, SecurityDisabledError
 from .ledger import Ledger
 from .survey import Migration
 
+_Acls = Set[AccessControlEntry]
 _Entity = tuple[tuple[str, str | None], ...]
 
 
@@ -55,6 +64,7 @@ def follow_acls(migration: Migration, ledger: Ledger) -> list[str]:
     changes, kept = ledger.compare("ACLs", dict.fromkeys(theirs, True), before)
     promoted = migration.target.promoted_topics() if changes else set()
     frozen = {acl for acl in changes if is_frozen(acl, promoted, is_new=acl in theirs)}
+    frozen |= _unsafe_without(frozen, changes.keys(), theirs)
     followed = changes.keys() - frozen
 
     admin = migration.target.admin
@@ -75,6 +85,28 @@ def is_frozen(acl: AccessControlEntry, promoted: Collection[str], *, is_new: boo
     if acl.resource_type is ResourceType.TOPIC:
         return any(AccessControlFilter(pattern_type=PatternType.MATCH, name=topic).matches(acl) for topic in promoted)
     return bool(promoted) and not (is_new and acl.permission is Permission.ALLOW)
+
+
+def _unsafe_without(frozen: _Acls, changed: _Acls, theirs: _Acls) -> set[AccessControlEntry]:
+    """Returns the changes that could let somebody in whom the source keeps out with one of the frozen changes."""
+    widening = {acl for acl in changed if (acl.permission is Permission.ALLOW) == (acl in theirs)}
+    unsafe = set()
+    for restriction in frozen - widening:
+        for acl in widening:
+            if Permission.DENY in (acl.permission, restriction.permission) and _may_overlap(acl, restriction):
+                unsafe.add(acl)
+    return unsafe
+
+
+def _may_overlap(first: AccessControlEntry, second: AccessControlEntry) -> bool:
+    """Returns True if both ACLs can apply to the same user and resource."""
+
+    def covers(acl: AccessControlEntry, name: str) -> bool:
+        return name.startswith(acl.name) if acl.pattern_type is PatternType.PREFIXED else acl.name in (name, ANYTHING)
+
+    shares_user = first.principal == second.principal or EVERYBODY in (first.principal, second.principal)
+    shares_name = covers(first, second.name) or covers(second, first.name)
+    return first.resource_type is second.resource_type and shares_user and shares_name
 
 
 def follow_quotas(migration: Migration, ledger: Ledger) -> list[str]:
