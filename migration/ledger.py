@@ -2,7 +2,7 @@
 
 The copier changes or deletes only those, so that it never undoes what somebody has done on Klamm. The ledger holds a
 short digest of each value. Like the notes, it is stored in committed offsets. If it is lost, the values that are equal
-on both sides are learned again, and the others are left alone and reported.
+on both sides are learned again, and the others are left alone.
 """
 
 from __future__ import annotations
@@ -89,7 +89,8 @@ class Ledger:
 
         # A text begins with its time, so the newest one wins. Pieces of an older and longer one may follow it.
         for partition in sorted(texts, key=texts.__getitem__):
-            with suppress(ValueError, TypeError):  # a copier was killed between two pieces
+            # A copier may have been killed between two pieces, or somebody else has committed for the group.
+            with suppress(ValueError, TypeError, AttributeError, RecursionError):
                 (_, sections), _ = json.JSONDecoder().raw_decode(texts[partition])
                 for name, digests in sections.items():
                     self._digests[partition if name == _OF_THE_PARTITION else name] = set(digests.split())

@@ -16,11 +16,14 @@ from harness.migration import WAIT_S, KafkaSide, migrate
 from harness.record_batches import record_batch
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
-from klamm.client import Admin, ClientQuota, ConfigResource, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, ClientQuota, ConfigResource, NewTopic, OffsetAndMetadata, Producer, TopicPartition
 from klamm.client.queue_settings import ATTEMPTS
 from klamm.deploy.local import LocalCluster
 from klamm.kafka_client.client_settings import ClientSettings
+from klamm.migration.overview import plan
 from klamm.migration.source import Source
+from klamm.migration.survey import Migration, Selection
+from klamm.migration.target import Target, now_ms
 from klamm.proto.access_control import (
     AccessControlEntry,
     AccessControlFilter,
@@ -29,6 +32,7 @@ from klamm.proto.access_control import (
     Permission,
     ResourceType,
 )
+from klamm.proto.copy_notes import NOTES, Note
 from klamm.proto.errors import KafkaConfigurationError
 
 pytestmark = pytest.mark.integration
@@ -136,6 +140,30 @@ def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> Non
         assert b'klamm_copy_lag_seconds{topic="orders"}' in page.read()
     standby.migrate("promote --force *")
     assert standby.is_healthy()
+
+
+@pytest.mark.full
+def test_the_status_fails_beyond_the_allowed_lag(primary: Site, standby: Site) -> None:
+    standby.migrate("copy --once", primary)
+    earlier_ms = now_ms() - 120_000
+    note = Note(began_ms=1, caught_up_ms=earlier_ms, cut_ms=earlier_ms, copier_ms=now_ms())
+    standby.admin.alter_consumer_group_offsets(NOTES, {ORDERS: OffsetAndMetadata(10, note.encode())})
+    for source in (None, primary):
+        assert "behind" in standby.migrate("status --topic=orders", source, exit_code=1)
+        standby.migrate("status --topic=orders --max-lag=600", source)
+
+
+@pytest.mark.full
+def test_the_plan_fails_if_the_copies_do_not_fit(primary: Site, standby: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    with (
+        closing(Source(ClientSettings.at(primary.kafka.servers, {}))) as source,
+        closing(Target(standby.cluster.bootstrap_servers)) as target,
+    ):
+        migration = Migration(source, target, Selection())
+        assert not plan(migration).problems
+        monkeypatch.setattr(source, "sizes", lambda: {ORDERS: 2**60})
+        [problem] = plan(migration).problems
+        assert "--tier" in problem
 
 
 @pytest.mark.full

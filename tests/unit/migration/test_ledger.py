@@ -41,3 +41,12 @@ def test_only_a_copier_of_the_same_source_remembers(cluster_id: str, deletions: 
     second = Ledger(cluster_id)
     second.load(target)
     assert len(second.compare("ACLs", {}, dict.fromkeys(range(1000), True)).changes) == deletions
+
+
+@pytest.mark.parametrize("text", ["", "[1, 2]", '[1, {"ACLs": 2}]'])
+def test_a_foreign_commit_is_ignored(text: str) -> None:
+    responses = iter([{TopicPartition("orders", 0): SimpleNamespace(metadata=text)}, {}])
+    target: Any = SimpleNamespace(admin=SimpleNamespace(list_consumer_group_offsets=lambda _: next(responses)))
+    ledger = Ledger("source")
+    ledger.load(target)
+    assert not ledger.compare("ACLs", {}, {"own": True}).changes
