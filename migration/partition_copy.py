@@ -214,11 +214,16 @@ class PartitionCopy:
         self._epoch = theirs.partition_leader_epoch
 
     def _find_range(self) -> None:
-        """Asks which offsets the source has, after a fetch was out of range."""
-        source = self._migration.source.bounds([self.name])[self.name]
-        if source.end < self.end:
-            raise _DivergedError(f"the source has lost its records from offset {source.end} on")
-        self._source_start = source.start
+        """Asks which offsets the source has, after a fetch was out of range.
+
+        The start of an inbox or a ladder moves five times a second, so no needless request may delay the next fetch.
+        """
+        source = self._migration.source
+        self._source_start = source.starts([self.name])[self.name]
+        if self._source_start < self.end:
+            source_end = source.bounds([self.name])[self.name].end
+            if source_end < self.end:
+                raise _DivergedError(f"the source has lost its records from offset {source_end} on")
         self._epoch = NONE_ID
         self._is_checked = self.start >= self.end
 

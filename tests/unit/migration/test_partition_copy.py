@@ -36,6 +36,9 @@ class Log:
 class SourceLog(Log):
     epoch = 0
 
+    def starts(self, _: object) -> dict[TopicPartition, int]:
+        return {NAME: self.start}
+
     def write(self, count: int, value: bytes = b"x") -> None:
         self.batches.append(bytes(record_batch([value] * count, base_offset=self.end, leader_epoch=self.epoch)))
         self.end += count
