@@ -210,6 +210,17 @@ def test_promote_waits_for_a_group_that_has_never_committed(
 
 
 @pytest.mark.full
+def test_a_deleted_group_is_followed(source: KafkaSide, admin: Admin, run: Migrate, name: str) -> None:
+    source.create(name)
+    source.commit(name, name, 0)
+    run("copy", "--once")
+    assert admin.list_consumer_group_offsets(name)
+    source.admin.delete_consumer_groups([name])[name].result(WAIT_S)
+    run("copy", "--once")
+    assert not admin.list_consumer_group_offsets(name)
+
+
+@pytest.mark.full
 def test_a_setting_that_is_left_out_for_its_unknown_author_is_only_a_warning(
     source: KafkaSide, admin: Admin, run: Migrate, name: str
 ) -> None:
