@@ -151,16 +151,25 @@ class Fetcher:
 
         The new topic is read from its first record, even with `auto_offset_reset="latest"`, because this consumer was
         there before it. Kafka's clients do the same when they notice that a log was truncated (KIP-320).
+
+        In another cluster, the topic may be a copy of the old one. A reset would then repeat all of its records.
         """
         logger.warning("topic_recreated partition=%s offset=%s", position.topic_partition, position.fetch_offset)
-        if self._config.auto_offset_reset not in _RESETS:
-            position.error = OffsetOutOfRangeError(
+        if self._cluster.cache.is_cluster_replaced:
+            reason = (
+                f"another cluster has taken over these addresses, and {position.topic_partition} has a new topic id. "
+                "Restart this consumer, so that it continues at its committed offsets"
+            )
+        elif self._config.auto_offset_reset not in _RESETS:
+            reason = (
                 f"the topic of {position.topic_partition} was deleted and created again, so offset "
                 f"{position.fetch_offset} is no longer valid, and auto_offset_reset is 'none'"
             )
-            self._loop.call_soon(self._on_data)
         else:
             position.seek(None, reset=EARLIEST)
+            return
+        position.error = OffsetOutOfRangeError(reason)
+        self._loop.call_soon(self._on_data)
 
     def _start_fetch(self, broker_id: int, entries: list[tuple[PartitionPosition, Leader]], now_ms: int) -> None:
         request = FetchRequest(

@@ -487,6 +487,21 @@ def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> N
     run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="latest")
 
 
+def test_a_running_consumer_does_not_repeat_the_history_of_a_promoted_standby() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        consumer.assign([ORDERS])
+        assert len(await read(consumer, 30)) == 30
+        cluster.cluster_id = "standby"
+        cluster.create_topic("orders")
+        fill(cluster, 0, 40)
+        with pytest.raises(OffsetOutOfRangeError):
+            await read(consumer, 1)
+        consumer.seek(ORDERS, 30)
+        assert offsets(await read(consumer, 10)) == list(range(30, 40))
+
+    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="earliest")
+
+
 def test_a_recreated_topic_is_an_error_without_an_offset_reset() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
