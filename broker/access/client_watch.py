@@ -31,8 +31,8 @@ _BROKERS_MIN: Final = 3
 _NEW_NAMES_MAX: Final = 2
 _COMPARED_TOPICS_MAX: Final = 2000
 """Together they bound the time of one search for typing errors to a few milliseconds."""
-_VIEWERS: Final = frozenset({"klamm-console", "klamm-consume", "klamm-restore"})
-"""They only look at what is in a log, and process nothing."""
+_VIEWERS: Final = frozenset({"klamm-cli", "klamm-console", "klamm-consume", "klamm-migrate", "klamm-restore"})
+"""They only show or copy what is in a log, and process nothing."""
 
 
 class ClientWatch:
