@@ -69,12 +69,12 @@ def offset_before(end: int, count: int, gaps: Gaps) -> int:
     return offset
 
 
-def past_gaps(offset: int, gaps: Gaps) -> int:
-    """Returns the first offset from this one on that is in no gap."""
-    for gap in gaps:
-        if offset in gap:
-            offset = gap.stop
-    return offset
+def past_last_gap(offset: int, gaps: Gaps) -> int:
+    """Moves a group's offset to the end of the gap that was just left, if it lies in that gap.
+
+    Older gaps move no group. A tool may have copied the setting from another topic, and they would then hold records.
+    """
+    return gaps[-1].stop if gaps and offset in gaps[-1] else offset
 
 
 # --- the setting ------------------------------------------------------------------------------------------------

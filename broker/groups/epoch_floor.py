@@ -27,5 +27,5 @@ class EpochFloor:
             self._gap_end = max(ends, default=0)
         if not self._gap_end:
             return 0
-        # The owner of any topic can change that setting, and must not be able to use up everybody's epochs.
+        # A wrong value in that setting must not use up everybody's epochs.
         return min(id_floor(self._gap_end), id_floor_at(self._clock.wall_ms()))

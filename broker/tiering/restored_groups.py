@@ -14,7 +14,7 @@ from typing import Final
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireError
-from ...proto.offset_gaps import past_gaps
+from ...proto.offset_gaps import past_last_gap
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.effects import StateRecord
 from ..coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
@@ -72,7 +72,7 @@ def _change_of(key: bytes, value: bytes, image: MetadataImage, now_ms: int) -> S
         return group_metadata_record(name.group, empty, now_ms)
     if isinstance(name, OffsetKey) and not image.topic_config(name.topic).klamm_copy_of:
         commit = parse_offset_value(value)
-        offset = past_gaps(commit.offset, image.offset_gaps(name.topic, name.partition))
+        offset = past_last_gap(commit.offset, image.offset_gaps(name.topic, name.partition))
         if offset != commit.offset:
             return offset_record(name, replace(commit, offset=Offset(offset), leader_epoch=None))
     return None

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from ...proto.errors import ErrorCode, GroupAuthorizationFailedError, KafkaError, NonEmptyGroupError
 from ...proto.identifiers import NONE_ID
-from ...proto.offset_gaps import OFFSET_GAPS, gaps_of, offset_after_gap, past_gaps, with_gap
+from ...proto.offset_gaps import OFFSET_GAPS, gaps_of, offset_after_gap, past_last_gap, with_gap
 from ...proto.records.batch import gap_batches
 from ..admin import AsyncAdmin
 from ..structs import ConfigResource, OffsetAndMetadata, TopicInfo
@@ -48,7 +48,7 @@ async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded_pr
             continue
         moved = {}
         for partition, commit in (await admin.list_consumer_group_offsets(group.group_id)).items():
-            offset = past_gaps(commit.offset, gaps.get(partition, ()))
+            offset = past_last_gap(commit.offset, gaps.get(partition, ()))
             if offset != commit.offset:
                 moved[partition] = OffsetAndMetadata(offset, commit.metadata)
         if moved:

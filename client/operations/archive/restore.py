@@ -10,7 +10,7 @@ from typing import Any, Final
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
-from ....proto.offset_gaps import past_gaps
+from ....proto.offset_gaps import past_last_gap
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
@@ -257,7 +257,7 @@ async def _restore_groups(
     for group_id, rows in manifest.groups.items():
         saved = {TopicPartition(topic, partition): offset for topic, partition, offset in rows}
         offsets = {
-            partition: past_gaps(min(max(at, logs[partition].start), logs[partition].stop), gaps[partition])
+            partition: past_last_gap(min(max(at, logs[partition].start), logs[partition].stop), gaps[partition])
             for partition, at in saved.items()
             if partition in logs
         }

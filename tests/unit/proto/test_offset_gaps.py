@@ -12,7 +12,7 @@ from klamm.proto.offset_gaps import (
     offset_after_gap,
     offset_before,
     offsets_between,
-    past_gaps,
+    past_last_gap,
     with_gap,
 )
 
@@ -39,7 +39,6 @@ def test_gaps_do_not_count() -> None:
     used = [offset for offset in range(25) if not any(offset in gap for gap in gaps)]
     for end in range(24):
         below = [offset for offset in used if offset < end]
-        assert past_gaps(end, gaps) == used[len(below)]
         for start in range(24):
             assert offsets_between(start, end, gaps) == sum(offset >= start for offset in below)
         for count in range(1, len(below) + 1):
@@ -65,3 +64,8 @@ def test_the_setting_stays_valid_for_the_largest_topic() -> None:
 @pytest.mark.parametrize("text", ["5", "5:", "5:1;", "5:-1", "x:1"])
 def test_another_text_is_refused(text: str) -> None:
     assert validate(OFFSET_GAPS, text)
+
+
+def test_a_setting_from_another_topic_makes_no_group_skip_records() -> None:
+    gaps = gaps_of(with_gap("1000:5", [50], 2000), 0)
+    assert [past_last_gap(offset, gaps) for offset in (20, 50, 60, 2001)] == [20, 2000, 2000, 2001]

@@ -71,7 +71,7 @@ def test_rule_51_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_b
     run_virtual(main)
 
 
-def test_the_owner_of_a_topic_cannot_use_up_the_epochs() -> None:
+def test_a_wrong_setting_cannot_use_up_the_epochs() -> None:
     async def main(loop: VirtualLoop) -> None:
         async with CoordinatorUnderTest(loop, topics=TOPICS) as test:
             await list_gap(test, 2**62)
