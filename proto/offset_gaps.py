@@ -69,6 +69,18 @@ def offset_before(end: int, count: int, gaps: Gaps) -> int:
     return offset
 
 
+def shifted(offset: int, count: int, gaps: Gaps) -> int:
+    """Returns the offset that is `count` after this one, if gaps do not count. A negative count goes back."""
+    if count <= 0:
+        return offset_before(offset, -count, gaps)
+    target = offset + count
+    for gap in gaps:
+        start = max(gap.start, offset)
+        if start <= target and start < gap.stop:
+            target += gap.stop - start
+    return target
+
+
 def past_last_gap(offset: int, gaps: Gaps) -> int:
     """Moves a group's offset to the end of the gap that was just left, if it lies in that gap.
 

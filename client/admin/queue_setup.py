@@ -18,6 +18,7 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
+from ...proto.offset_gaps import offsets_between
 from ..queue_settings import (
     ATTEMPTS,
     BACKOFF,
@@ -65,7 +66,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         for partition in names:
             if not (first := firsts.get(partition)) or not (end := ends.get(partition)):
                 return None
-            count += max(0, end.offset - max(first.offset, sent[partition].offset if partition in sent else 0))
+            start = max(first.offset, sent[partition].offset if partition in sent else 0)
+            count += offsets_between(start, end.offset, topic.partitions[partition.partition].gaps)
         return count
 
     async def ensure_queue(

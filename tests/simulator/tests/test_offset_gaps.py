@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, NewTopic
+from klamm.client import AsyncAdmin, ConfigResource, NewTopic
 from klamm.client.operations.archive.topic_restore import TopicRestore
+from klamm.client.queue_settings import DEAD_LETTER_TOPIC
 from klamm.proto.copies import COPY_OF
 from simulator.lone_client import simulate_client
 from simulator.tests.test_restore import ORDERS, Operator
@@ -132,3 +133,14 @@ def test_rule_51_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
         assert (await me.admin.list_share_group_offsets("workers"))[ORDERS].deleted == 2
 
     run(tmp_path, test)
+
+
+def test_rule_51_a_gap_does_not_count_as_dead_letters(tmp_path: Path) -> None:
+    async def test(me: Operator, _: ClusterWorld) -> None:
+        await me.write([0])
+        await me.back_up_and_delete()
+        await me.restore()
+        await me.admin.alter_configs([ConfigResource("GROUP", "workers", {DEAD_LETTER_TOPIC: "orders"})])
+        assert await me.admin.count_dead_letters("workers") == 1
+
+    run(tmp_path, test, errors_deadletterqueue_group_enable="true")

@@ -13,6 +13,7 @@ from klamm.proto.offset_gaps import (
     offset_before,
     offsets_between,
     past_last_gap,
+    shifted,
     with_gap,
 )
 
@@ -43,6 +44,8 @@ def test_gaps_do_not_count() -> None:
             assert offsets_between(start, end, gaps) == sum(offset >= start for offset in below)
         for count in range(1, len(below) + 1):
             assert offset_before(end, count, gaps) == below[-count]
+        for count in range(1, len(used) - len(below)):
+            assert shifted(end, count, gaps) == used[len(below) + count]
 
 
 def test_a_gap_that_was_interrupted_counts_once() -> None:
