@@ -175,8 +175,11 @@ class LogRepair:
         A segment shows where it ends by its last batch, which a peer with other segments may have removed.
         """
         end = piece.next_offset
-        if any(header.next_offset == end for _, header in batches(piece.records)):
+        reached = max((header.next_offset for _, header in batches(piece.records)), default=piece.first_offset)
+        if reached == end:
             return piece
+        if end - reached > RELATIVE_OFFSET_MAX:  # no segment spans such a gap, so a scan expects no batch at its end
+            return piece if piece.records else self._opened(piece)
         epochs = [self._log.epoch_cache.epoch_for_offset(end - 1) or 0]
         epochs += [header.partition_leader_epoch for _, header in batches(piece.records)]
         return piece._replace(records=piece.records + filler(end - 1, end, max(epochs)))

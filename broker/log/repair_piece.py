@@ -81,10 +81,14 @@ def checked_piece(
     return Piece(first, expected, b"".join(kept), is_compacted, peer)
 
 
-def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache) -> Piece:
+def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache, *, has_gaps: bool) -> Piece:
     """Returns a piece without records, for offsets that an operator discards. It ends early where the epoch does."""
     epoch, next_start = epochs.span_at(first_offset)
-    end_offset = min(end_offset, next_start or end_offset, first_offset + RELATIVE_OFFSET_MAX)
+    end_offset = min(end_offset, next_start or end_offset)
+    if has_gaps and end_offset - first_offset > 2 * RELATIVE_OFFSET_MAX:
+        # Filling the gap of a restore would take hundreds of thousands of segments.
+        return Piece(first_offset, end_offset, filler(first_offset, first_offset + 1, epoch or 0))
+    end_offset = min(end_offset, first_offset + RELATIVE_OFFSET_MAX)
     return Piece(first_offset, end_offset, filler(first_offset, end_offset, epoch or 0))
 
 

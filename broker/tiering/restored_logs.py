@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from ...cluster.image import MetadataImage
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
-from ...proto.records.batch import batches, filler, gap_batches
+from ...proto.records.batch import batches, gap_batches
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from ...proto.rounds_pb2 import RestorePlan, RoundPartition, RoundTail, Tail
 from ...transport.cancellation import end_tasks
@@ -27,7 +27,6 @@ from ..coordination.batches import decode_batch, encode_batch
 from ..coordination.replay import Replay, TransactionalReplay
 from ..groups.offsets_topic import OFFSETS_TOPIC
 from ..log.partition_log import PartitionLog
-from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from ..replication.leader_replica import PartitionKey
 from ..transactions.marker_writer import TRANSACTIONS_TOPIC
 from ..transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
@@ -105,8 +104,8 @@ class RestoredPartition:
         if self.complete_below < end_offset and not self.entry.is_left_out:
             raise self._incomplete()
         for log in self.logs:
-            while (offset := log.log_end_offset) < end_offset:  # compaction has removed the last records
-                empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), self._last_epoch(log))
+            if log.log_end_offset < end_offset:  # the last records were compacted or left out, perhaps with a gap
+                empty = gap_batches(log.log_end_offset, end_offset, self._last_epoch(log))
                 log.append_as_follower(empty, now_ms=now_ms, gaps=True)
             log.advance_log_start_to(self.start_offset)
             if image.topic_config(log.topic_partition.topic).klamm_copy_of:

@@ -115,7 +115,7 @@ class ReplicaRepair:
             is_fetched = piece is not None
             if piece is None and given_up is not None:
                 end = rest.end_offset if self._others_from == NONE_ID else min(self._others_from, rest.end_offset)
-                piece = empty_piece(offset, end, log.epoch_cache)
+                piece = empty_piece(offset, end, log.epoch_cache, has_gaps=log.state.has_gaps)
             if piece is None:
                 lacked = rest
             elif await self._writer.apply(rest, piece, self._partition.host.clock.wall_ms()):

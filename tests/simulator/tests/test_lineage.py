@@ -8,12 +8,15 @@ from typing import Any
 
 import pytest
 from klamm.broker.bucket.round_objects import round_names
+from klamm.client import ConfigResource
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.tests.test_rounds import TIERED, Cluster, T, numbered, run
 from simulator.worlds.restore import empty_cluster, machine_of, rounds_of, start
+
+NO_UPLOADS = {"remote.log.copy.disable": "true", "local.retention.bytes": "-2"}
 
 
 def id_of(cluster: Cluster) -> str:
@@ -144,5 +147,22 @@ def test_b13_a_cluster_that_wakes_after_a_take_over_refuses_writes_and_leaves_th
         (problem,) = old.problems(ProblemKind.BUCKET_UNAVAILABLE)
         assert "replaced" in problem.message
         assert await old.values() == numbered(range(3))
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
+    async def scenario(first: Cluster) -> None:
+        await write_history(first)
+        await first.admin(lambda admin: admin.alter_configs([ConfigResource("TOPIC", "t", NO_UPLOADS)]))
+        await first.back_up()
+        second = await replace(first)
+        await second.back_up()
+        third = await replace(second, left_out=["t"])
+        await third.write(range(30, 31))
+        values = await third.values()
+        assert values[0] == 0
+        assert values[third.gaps()[-1].stop] == 30
 
     run(scenario)

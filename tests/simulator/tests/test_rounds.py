@@ -383,7 +383,8 @@ def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
         await start(other.world)
         await other.write(range(18, 19), "damaged")
         assert await other.values() == numbered(range(18))
-        assert await other.values(TopicPartition("damaged", 0)) == {18: 18}
+        damaged = TopicPartition("damaged", 0)
+        assert await other.values(damaged) == {other.gaps(damaged)[0].stop: 18}
 
     run(scenario, retention_ms=0)
 

@@ -19,12 +19,12 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_repair import LogRepair
 from klamm.broker.log.log_retention import pass_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.repair_piece import PeerLog, checked_piece, epochs_with
+from klamm.broker.log.repair_piece import PeerLog, checked_piece, empty_piece, epochs_with
 from klamm.broker.log.scrub import scrub_log
 from klamm.cluster.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.records.batch import filler, parse_header
+from klamm.proto.records.batch import filler, gap_batches, parse_header
 
 CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
 COUNT = 40
@@ -428,3 +428,32 @@ def test_a_peer_with_the_same_history_corrects_where_an_epoch_begins() -> None:
 def test_offsets_that_a_peer_has_given_up_are_cut_to_the_range() -> None:
     piece = checked_piece(filler(10, 30, 3), 12, 14, epochs=EPOCHS, peer=PeerLog(), is_log_start=False)
     assert offsets(piece.records) == [(12, 14)]
+
+
+@pytest.mark.parametrize("way", ["by batch", "at once", "given up"])
+def test_rule_51_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
+    gap_end = 6 * 10**14
+    disk = FakeFileSystem()
+    log = new_log(disk, CONFIG)
+    peer = new_log(FakeFileSystem(), CONFIG)
+    for replica in (log, peer):
+        append(replica, b"old", epoch=0)
+        replica.append_as_follower(gap_batches(1, gap_end, 0), now_ms=NOW_MS, gaps=True)
+        append(replica, b"new", epoch=1)
+    disk.flip_bit(_path(log, 1), 8 * 40)
+    assert _scrub(log) == [(1, gap_end - 1)]
+
+    if way == "given up":
+        piece = empty_piece(1, gap_end - 1, log.epoch_cache, has_gaps=True)
+        assert run_in_line(LogRepair(log).apply(log.damage.ranges[0], piece, NOW_MS))
+    else:
+        _repair(log, peer, 0 if way == "by batch" else 1 << 20)
+    assert not log.damage.ranges
+    log.close()
+
+    again = reopened(disk, CONFIG)
+    assert not _scrub(again)
+    assert content(again, gap_end, gap_end + 1) == content(peer, gap_end, gap_end + 1)
+    for segment in again.segments:
+        for _, next_offset in offsets(bytes(disk.files[segment.path].data)):
+            assert next_offset - segment.base_offset <= 2**31
