@@ -9,9 +9,11 @@ from typing import Annotated, Any
 
 import typer
 
+from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
 from ..proto.identifiers import WORKERS_MAX
+from .arguments import reading_option
 from .completion import complete_topic
 from .folder import FOLDER, Folder, option_for
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
@@ -126,6 +128,9 @@ def restore(
     check: Annotated[
         bool, _for_bucket("Only read the newest round, and exit with 1 unless it is complete.", None, "--check")
     ] = False,
+    max_age: Annotated[
+        str | None, _for_bucket("With --check, also exit with 1 if the round is older, such as 10m.", "DURATION")
+    ] = None,
     rehearse: Annotated[
         bool, _for_bucket("Restore a copy that never writes to the bucket. Read-only keys suffice.", None, "--rehearse")
     ] = False,
@@ -178,6 +183,8 @@ def restore(
     docs/operations/object-storage.md.
     """
     ports = (broker_port, controller_port, kafka_port, http_port)
+    if max_age is not None and not check:
+        fail("--max-age needs --check", code=2)
     if "://" not in source:
         bucket_options = (at, cluster, lists, check, rehearse, leave_out, take_over, take_over_for, join, old_is_down)
         node_options = (config, broker, brokers, secure is not None, setting, testing)
@@ -211,6 +218,7 @@ def restore(
         join=join,
         list_only=lists,
         check_only=check,
+        age_ms_max=None if max_age is None else _parse_age(max_age),
         is_rehearsal=rehearse,
         take_over=take_over,
         take_over_for=take_over_for,
@@ -232,6 +240,11 @@ def _parse_at(text: str) -> int:
         return round(datetime.fromisoformat(text).timestamp() * 1000)
     except ValueError:
         raise typer.BadParameter(f"{text!r} must be a time such as 2030-01-31T14:00Z", param_hint="--at") from None
+
+
+def _parse_age(text: str) -> int:
+    with reading_option("--max-age"):
+        return parse_duration_ms(text)
 
 
 def _parse_broker(text: str) -> tuple[int, str]:

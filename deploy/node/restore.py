@@ -19,6 +19,7 @@ from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import RealFileSystem
+from ...cluster.process.system_clock import SystemClock
 from ...cluster.records import CONFIG_RESOURCE_BROKER
 from ...cluster.settings.node_config import ConfigDefinition
 from ...cluster.settings.setting import build, key_of, keys_of
@@ -63,6 +64,7 @@ class RestoreOptions:
     take_over_for: str | None
     old_is_down: bool  # take over without waiting to see whether the old cluster still makes rounds
     is_testing: bool
+    age_ms_max: int | None = None  # of the round that is checked
     allows_open: bool = False  # --no-secure
     is_open_local_cluster: bool = False
     users: Sequence[str] = ()  # the logins of a secure local cluster, written as for --add-scram
@@ -156,12 +158,17 @@ async def _list(store: Store, cluster_id: str | None) -> None:
 
 async def _check(store: Store, options: RestoreOptions) -> None:
     cluster_id = options.old_cluster_id or await only_cluster(store)
+    began_ms = SystemClock().wall_ms()  # the download may take hours
     state = await check_restore(store, cluster_id, options.at_ms)
     print(f"The cluster {cluster_id} can be restored as it was at {shown_time(state.time_ms)}.")
     _describe_left_out(state, image_of(state))
     if state.held_back:
         names = ", ".join(name for tied in state.held_back for name in tied.names)
         raise RecoveryError(f"these partitions are held back, and would lack their newest records: {names}")
+    if options.age_ms_max is not None and began_ms - state.time_ms > options.age_ms_max:
+        raise RecoveryError(
+            "that round is older than --max-age. The cluster is idle, down or not being backed up; see `klamm status`"
+        )
 
 
 async def _restore(machine: Machine, options: RestoreOptions) -> Restored:

@@ -134,6 +134,7 @@ def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> N
     before = files()
 
     _follow(sample("bucket-check", {URL: url}))
+    assert "--max-age" in _klamm("restore", url, "--check", "--max-age=1ms", code=1)
     try:
         assert "orders" in _follow(sample("bucket-rehearse", {"rehearsal": folder, URL: url}))
         assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 1) == [(0, b"history")]
