@@ -34,7 +34,7 @@ async def leave_gap(admin: AsyncAdmin, topic: TopicInfo) -> GapsByPartition:
     for partition, start in zip(partitions, starts, strict=True):
         batches = gap_batches(start, gap_end, leader_epoch=0)
         if await admin.append_copy(partition, topic.topic_id, start, batches) != gap_end:
-            return await leave_gap(admin, topic)  # a copier was quicker, or a new leader has only one of the batches
+            return await leave_gap(admin, topic)  # a copier was quicker, or a new leader has only some of the batches
     return {partition: gaps_of(setting, partition.partition) for partition in partitions}
 
 

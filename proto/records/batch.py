@@ -237,8 +237,12 @@ def gap_batches(start: int, end: int, leader_epoch: int) -> bytes:
 
     The first is just far enough away to begin a segment at `start`. Without that segment, retention would delete the
     gap with the old records, perhaps at once, and a consumer whose position is in it would reset its offset.
+
+    The last two span a whole segment, so that new records begin another one. If their file were the first after the
+    gap, its loss would only look like a longer gap.
     """
-    batch_ends = sorted({min(start + _SEGMENT_OFFSETS, end), end})
+    first_end = min(start + _SEGMENT_OFFSETS, end)
+    batch_ends = sorted({first_end, max(first_end, end - _SEGMENT_OFFSETS + 1), end})
     return b"".join(filler(batch_end - 1, batch_end, leader_epoch) for batch_end in batch_ends)
 
 

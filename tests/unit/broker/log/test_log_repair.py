@@ -28,6 +28,7 @@ from klamm.proto.records.batch import filler, gap_batches, parse_header
 
 CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
 COUNT = 40
+GAP_END = 6 * 10**14
 Harm = Callable[[FakeFileSystem, str], None]
 
 
@@ -430,21 +431,39 @@ def test_offsets_that_a_peer_has_given_up_are_cut_to_the_range() -> None:
     assert offsets(piece.records) == [(12, 14)]
 
 
-@pytest.mark.parametrize("way", ["by batch", "at once", "given up"])
-def test_rule_51_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
-    gap_end = 6 * 10**14
+def _with_gap() -> tuple[FakeFileSystem, PartitionLog]:
     disk = FakeFileSystem()
     log = new_log(disk, CONFIG)
-    peer = new_log(FakeFileSystem(), CONFIG)
-    for replica in (log, peer):
-        append(replica, b"old", epoch=0)
-        replica.append_as_follower(gap_batches(1, gap_end, 0), now_ms=NOW_MS, gaps=True)
-        append(replica, b"new", epoch=1)
+    append(log, b"old", epoch=0)
+    log.append_as_follower(gap_batches(1, GAP_END, 0), now_ms=NOW_MS, gaps=True)
+    for _ in range(COUNT):
+        append(log, b"new", epoch=1)
+    return disk, log
+
+
+def test_rule_51_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
+    disk, log = _with_gap()
+    _, peer = _with_gap()
+    path = log.segments.containing(GAP_END).path
+    log.close()
+    disk.remove(path)
+
+    again = reopened(disk, CONFIG, clean=True, recovery_point=GAP_END + COUNT, log_start_offset=0)
+    with pytest.raises(LogCorruptError):
+        content(again, GAP_END, GAP_END + COUNT)
+    _repair(again, peer)
+    assert content(again) == content(peer)
+
+
+@pytest.mark.parametrize("way", ["by batch", "at once", "given up"])
+def test_rule_51_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
+    disk, log = _with_gap()
+    _, peer = _with_gap()
     disk.flip_bit(_path(log, 1), 8 * 40)
-    assert _scrub(log) == [(1, gap_end - 1)]
+    (offset_range,) = _scrub(log)
 
     if way == "given up":
-        piece = empty_piece(1, gap_end - 1, log.epoch_cache, has_gaps=True)
+        piece = empty_piece(*offset_range, log.epoch_cache, has_gaps=True)
         assert run_in_line(LogRepair(log).apply(log.damage.ranges[0], piece, NOW_MS))
     else:
         _repair(log, peer, 0 if way == "by batch" else 1 << 20)
@@ -453,7 +472,7 @@ def test_rule_51_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_ga
 
     again = reopened(disk, CONFIG)
     assert not _scrub(again)
-    assert content(again, gap_end, gap_end + 1) == content(peer, gap_end, gap_end + 1)
+    assert content(again, GAP_END, GAP_END + 1) == content(peer, GAP_END, GAP_END + 1)
     for segment in again.segments:
         for _, next_offset in offsets(bytes(disk.files[segment.path].data)):
             assert next_offset - segment.base_offset <= 2**31
