@@ -158,6 +158,7 @@ def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
         await first.admin(lambda admin: admin.alter_configs([ConfigResource("TOPIC", "t", NO_UPLOADS)]))
         await first.back_up()
         second = await replace(first)
+        await asyncio.sleep(5)
         await second.back_up()
         third = await replace(second, left_out=["t"])
         await third.write(range(30, 31))

@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, ConfigResource, NewTopic
+from klamm.client import AsyncAdmin, NewTopic
 from klamm.client.operations.archive.topic_restore import TopicRestore
-from klamm.client.queue_settings import DEAD_LETTER_TOPIC
 from klamm.proto.copies import COPY_OF
 from simulator.lone_client import simulate_client
 from simulator.tests.test_restore import ORDERS, Operator
@@ -137,10 +136,12 @@ def test_rule_51_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
 
 def test_rule_51_a_gap_does_not_count_as_dead_letters(tmp_path: Path) -> None:
     async def test(me: Operator, _: ClusterWorld) -> None:
-        await me.write([0])
+        await me.admin.ensure_queue("orders")
         await me.back_up_and_delete()
+        await me.admin.delete_topics(["dlq.orders", "orders.delayed", "orders.ladder"])
         await me.restore()
-        await me.admin.alter_configs([ConfigResource("GROUP", "workers", {DEAD_LETTER_TOPIC: "orders"})])
-        assert await me.admin.count_dead_letters("workers") == 1
+        (topic,) = await me.admin.describe_topics(["dlq.orders"])
+        assert topic.partitions[0].gaps
+        assert await me.admin.count_dead_letters("orders") == 0
 
-    run(tmp_path, test, errors_deadletterqueue_group_enable="true")
+    run(tmp_path, test)
