@@ -328,7 +328,7 @@ class RestoreWorld:
         async with asyncio.timeout(60):
             if await as_client(other, read(other, *WRITTEN)) != {each: state.records[each] for each in WRITTEN}:
                 raise Breach("B14", "consumers of the restored cluster do not get what its logs and objects have")
-            await as_client(other, self._go_on(other, restored, state.committed_offsets()))
+            await as_client(other, self._go_on(other, restored, state.committed_offsets(as_in_round=True)))
         await self._await_no_orphans(other, restored.plan.cluster_id)
         self.oracle.check_gaps(await self.oracle.state_of(name, objects), name)  # the same round, a second time
         await self._restore_across_the_gap(other)
@@ -354,7 +354,9 @@ class RestoreWorld:
 
     async def _go_on(self, other: ClusterWorld, restored: Restored, offsets: dict[bytes, int]) -> None:
         async with AsyncAdmin(bootstrap_servers=other.bootstrap_servers) as admin:
-            for group, offset in offsets.items():
+            gap = restored.image.offset_gaps(*PLAIN)[-1]
+            for group, offset_in_round in offsets.items():
+                offset = gap.stop if offset_in_round in gap else offset_in_round
                 if (found := await admin.list_consumer_group_offsets(group.decode()))[PLAIN].offset != offset:
                     raise Breach("B14", f"the group {group!r} has {found}, and not the offset {offset}")
             old = await admin.describe_transactions(each.transactional_id for each in await admin.list_transactions())
