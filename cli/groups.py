@@ -25,6 +25,7 @@ from .terminal.output import (
     BootstrapServers,
     Json,
     Yes,
+    check_deletion,
     client_errors,
     cluster_at,
     confirm,
@@ -243,6 +244,7 @@ def delete_groups(
     """Delete empty groups with their offsets and settings."""
     what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
+        check_deletion("group", groups, lambda: _names(admin))
         confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)
         admin.delete_consumer_groups(groups)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")

@@ -38,6 +38,7 @@ from .terminal.output import (
     BootstrapServers,
     Json,
     Yes,
+    check_deletion,
     client_errors,
     cluster_at,
     confirm,
@@ -290,6 +291,7 @@ def delete_topics(
     That includes delayed records, and the topics NAME.delayed and NAME.ladder in which they wait.
     """
     with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
+        check_deletion("topic", names, admin.list_topics)
         also = [
             topic.name for topic in admin.describe_topics() if topic.main_topic in names and topic.name not in names
         ]

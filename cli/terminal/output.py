@@ -241,6 +241,17 @@ def suggesting(names: Iterable[str], known: Callable[[], Iterable[str]]) -> Iter
         raise
 
 
+def check_deletion(what: str, names: Sequence[str], known: Callable[[], Iterable[str]]) -> None:
+    """Fails if one of several topics or groups is unknown, because the cluster would still delete the others."""
+    if len(names) == 1:  # the cluster's own error tells a missing name from a missing right
+        return
+    existing = set(known())
+    for name in names:
+        if name not in existing:
+            hint = did_you_mean(name, existing)
+            fail(f"nothing was deleted, because {what} {name!r} does not exist or you may not describe it{hint}")
+
+
 def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
     """Reads "KEY=VALUE" texts.
 

@@ -342,6 +342,13 @@ def test_no_hint_names_a_command_that_deletes_more(typed: str) -> None:
     assert refused.exit_code == 2 and not any(word in hint for word in ("delete", "clean", "drop"))
 
 
+def test_a_deletion_with_an_unknown_name_deletes_nothing(cluster: FakeCluster) -> None:
+    refused = klamm("topics", "delete", "orders", "_schemas", cluster=cluster)
+    assert refused.exit_code == 1
+    assert "'_schemas'" in refused.stderr
+    assert "orders" in klamm("topics", "list", cluster=cluster).stdout
+
+
 def test_a_deletion_asks_on_a_terminal_and_names_the_cluster(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

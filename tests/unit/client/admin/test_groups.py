@@ -223,6 +223,7 @@ def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> N
         refused = klamm("groups", "reset-offsets", "g", "-t", "orders", "--to-earliest", cluster=cluster)
         assert refused.exit_code == 1 and "is Stable and has 1 members; stop them first" in refused.stderr
         assert klamm("groups", "delete", "g", cluster=cluster).exit_code == 1
+    assert klamm("groups", "delete", "g", "unknown", cluster=cluster).exit_code == 1  # and deletes nothing
     assert klamm("groups", "delete", "g", "idle", cluster=cluster).exit_code == 0
     missing = klamm("groups", "describe", "g", cluster=cluster)
     assert missing.exit_code == 1 and missing.stderr.startswith("klamm: group 'g'")
