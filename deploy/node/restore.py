@@ -145,8 +145,8 @@ async def _run(machine: Machine, options: RestoreOptions) -> None:
         restored = await _restore(machine, options)
         _describe(restored, machine, options.url if options.join is None else None)
         if options.take_over:
-            await _take_over(machine.store, restored.plan.cluster_id, options)
-        else:
+            await _take_over_after_restore(machine.store, restored.plan.cluster_id, options)
+        elif options.join is None:  # the first restore has said this, or has taken over
             _describe_dependence(restored, options)
 
 
@@ -186,6 +186,14 @@ async def _restore(machine: Machine, options: RestoreOptions) -> Restored:
     )
 
 
+async def _take_over_after_restore(store: Store, cluster_id: str, options: RestoreOptions) -> None:
+    """Takes over, and first says how to continue, because the same command would now refuse the restored folders."""
+    configs = " ".join(f"--config {file}" for file in dict.fromkeys(options.config_files))  # for the endpoint and keys
+    print("Taking over. If this is interrupted and the nodes keep their data, finish it with:")
+    print(f"  klamm restore {options.url} {configs} --take-over-for={cluster_id}", flush=True)
+    await _take_over(store, cluster_id, options)
+
+
 async def _take_over(store: Store, cluster_id: str, options: RestoreOptions) -> None:
     silence_ms = 0 if options.old_is_down else _SILENCE_MS
     unowned_ids = await take_over(store, cluster_id, silence_ms, _say_waiting, options.old_cluster_id)
@@ -220,6 +228,7 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     print(f"Its new id is {plan.cluster_id}. Topics: {len(image.topics)}, partitions: {image.partition_count}.")
     print(f"Open transactions were aborted ({restored.aborted_count} markers). Restart all clients.")
     _describe_left_out(plan.round, image)
+    _describe_fewer_replicas(image_of(plan.round), len(plan.racks))
     if missing_settings := _missing_settings(plan.round):
         print("Secrets and the settings of single brokers are not restored. Give these again if you still need them:")
         print(*missing_settings, sep="\n")
@@ -236,6 +245,14 @@ def _describe_left_out(state: Round, image: MetadataImage) -> None:
     left_out = {image.topic_names[TopicId(bytes=entry.topic_id)] for entry in state.partitions if entry.is_left_out}
     if left_out:
         print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
+
+
+def _describe_fewer_replicas(old: MetadataImage, broker_count: int) -> None:
+    counts = (len(partition.target_replicas or partition.replicas) for _, partition in old.partitions())
+    old_factor = max(counts, default=0)
+    if old_factor > broker_count:
+        print(f"The replication factor falls from {old_factor} to {broker_count}, the number of brokers.")
+        print("If there are more, restore again into empty folders, and name the others with --broker.")
 
 
 def _describe_held_back(state: Round, image: MetadataImage) -> None:

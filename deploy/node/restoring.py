@@ -191,7 +191,8 @@ class Machine:
         if used:
             raise RecoveryError(
                 f"nothing was changed, because these folders have data: {', '.join(used)}. A restore needs empty ones. "
-                "If only the controllers are lost, use `klamm recover`"
+                "If only the controllers are lost, use `klamm recover`. If only a take-over was interrupted, use "
+                "--take-over-for=NEW_ID instead of --take-over"
             )
 
     async def _carry_out(self, plan: RestorePlan, *, is_first: bool) -> Restored:

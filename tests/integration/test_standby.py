@@ -304,3 +304,26 @@ def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
     primary.cluster.restart(registry_name)
     with SchemaRegistryClient({"url": primary.cluster.registry_url}) as registry:
         assert [registry.get_schema(schema_id).schema_str for schema_id in schemas] == ['"int"', '"long"']
+
+
+@pytest.mark.full
+def test_the_way_back_deletes_nothing_if_its_backup_fails(primary: Site, tmp_path: Path) -> None:
+    primary.kafka.create("_schemas")
+    (tmp_path / "before-failover").mkdir()
+    (tmp_path / "before-failover" / "notes.txt").touch()
+    pasted = "set +e\n" + sample("standby-reverse")  # a terminal goes on after a failure
+    run_shell(pasted, tmp_path, primary.variables, exit_code=2)
+    assert "orders" in primary.admin.list_topics()
+
+
+@pytest.mark.full
+def test_a_deleted_topic_returns_from_the_standby(primary: Site, standby: Site, tmp_path: Path) -> None:
+    standby.migrate("copy --once", primary)
+    primary.admin.delete_topics(["orders"])
+    standby.migrate("copy --once", primary, exit_code=1)
+    run_shell(sample("backup"), tmp_path, standby.variables)
+    run_shell(sample("disaster-backup"), tmp_path, primary.variables)
+    primary.kafka.write("orders", [(None, b"new")])
+    standby.migrate("copy --once --again orders", primary)
+    assert standby.values("orders") == [b"order"] * 10 + [b"new"]
+    assert primary.configured() == {5}

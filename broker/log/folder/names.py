@@ -116,7 +116,7 @@ def scan_folders(file_system: FileSystem, folder: str, checkpointed: Mapping[Top
             continue
         topic_partition = parse_partition_folder(name)
         if topic_partition is None:
-            if name != CONTROLLERS_FOLDER and not WORKER_FOLDER.fullmatch(name):
+            if name not in (CONTROLLERS_FOLDER, "lost+found") and not WORKER_FOLDER.fullmatch(name):
                 logger.warning("unknown_folder path=%s", directory)
             continue
         files = LogFiles(file_system, directory, topic_partition)

@@ -105,7 +105,10 @@ async def back_up(
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | READING) as consumer:
         cluster = await admin.describe_cluster()
         if before is not None and before.cluster_id != cluster.cluster_id:
-            raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
+            raise KafkaConfigurationError(
+                f"{folder} has a backup of another cluster, {before.cluster_id}. If this cluster has replaced that "
+                "one, keep the backup, and choose a new directory"
+            )
         chosen, sources = await _chosen(admin, topics, with_schemas)
         unfinished = [topic.name for topic in chosen if topic.is_copy and await _is_being_restored(admin, topic.name)]
         chosen = [topic for topic in chosen if topic.name not in unfinished]

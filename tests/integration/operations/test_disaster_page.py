@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from harness.migration import migrate
 from harness.samples import run_shell, sample
+from klamm.broker.bucket.round_objects import OWNS
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.tables import scan, sink
@@ -45,12 +46,25 @@ def test_restore_from_the_bucket(tmp_path: Path) -> None:
         cluster.stop()
         for node in cluster.layout.nodes:
             shutil.rmtree(node.data_folder)
+            (node.data_folder / "lost+found").mkdir(parents=True)  # as on a new disk
 
         first, *others = dict.fromkeys(node.config_path for node in cluster.layout.nodes)
         output = run_shell(sample("disaster-bucket", {"s3://my-bucket/klamm": url, "node.properties": first}), tmp_path)
         [join] = re.findall(r"klamm restore .* --join=\S+", output)
         for config in others:
-            run_shell(join.replace("--config FILE", f"--config {config}"), tmp_path)
+            assert "--take-over" not in run_shell(join.replace("--config FILE", f"--config {config}"), tmp_path)
+        assert "replication factor" not in output
+        assert "lost+found" not in output
+
+        # As if the command had been interrupted before its last step.
+        [claim] = tmp_path.glob(f"bucket/*/{OWNS}*")
+        claim.unlink()
+        [finish] = re.findall(r"klamm restore .* --take-over-for=\S+", output)
+        run_shell(finish, tmp_path)
+        assert claim.exists()
+
+        smaller = run_shell(f"klamm restore {url} --rehearse --folder smaller --brokers 1", tmp_path)
+        assert "from 3 to 1" in smaller
         cluster.start()
         check_and_go_on(cluster, tmp_path)
 
