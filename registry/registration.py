@@ -259,7 +259,9 @@ def _id_for(state: State, context: str, content: Content) -> int:
 
 
 def _next_version(state: State, subject: str) -> int:
-    return max([state.id_floor, *state.subjects.get(subject, ())]) + 1
+    """A new subject begins at 1 even after a restore, because references and scripts expect that version."""
+    versions = state.subjects.get(subject)
+    return max(state.id_floor, *versions) + 1 if versions else 1
 
 
 def _add(version: Version, warnings: list[str], removes: tuple[Item, ...] = ()) -> Decision:
