@@ -6,6 +6,7 @@ import copy
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final, Unpack
 
 import pyarrow as pa
@@ -72,11 +73,12 @@ def scan(
     with link.source() as source:
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
-        starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
+        find_gaps = partial(gaps_in, source, topic)
+        starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END), find_gaps)
         ends = ends or starts
         chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
         ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
-        gaps = gaps_in(source, topic, ranges)
+        gaps = find_gaps(ranges)
 
     registry = None if raw else link.registry()
     sample = None if raw else _sample(link, ranges, gaps, sample_size)

@@ -120,11 +120,11 @@ def test_rule_51_consumers_of_all_libraries_read_every_new_record(is_restarted: 
             reader.expect(new)
 
 
-def register(cluster: LocalCluster, field: str) -> tuple[int, int]:
+def register(cluster: LocalCluster, field: str, subject: str = "payments-value") -> tuple[int, int]:
     """Returns the id and the version of a new schema."""
     schema = {"type": "record", "name": "Order", "fields": [{"name": field, "type": "int", "default": 0}]}
     body = json.dumps({"schema": json.dumps(schema)}).encode()
-    url = f"{cluster.registry_url}/subjects/payments-value/versions"
+    url = f"{cluster.registry_url}/subjects/{subject}/versions"
     with urlopen(Request(url, body, {"Content-Type": "application/json"})) as response:
         registered = json.load(response)
     return registered["id"], registered["version"]
@@ -136,6 +136,8 @@ def test_rule_51_a_restored_registry_gives_no_id_or_version_again() -> None:
         with lost_seconds(cluster):
             assert register(cluster, "refund") == (2, 2)
         assert min(register(cluster, "payment")) > 2
+        schema_id, version = register(cluster, "parcel", "parcels-value")
+        assert schema_id > 2 and version == 1
         assert register(cluster, "kept") == (1, 1)
 
 
@@ -176,3 +178,6 @@ def test_rule_51_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> N
         parts = scan(TOPIC, raw=True, bootstrap_servers=primary.bootstrap_servers).split(2)
         offsets = [part.reader().read_all()["_offset"].to_pylist() for part in parts]
         assert offsets == [[0, 1, 2], [3, gap.stop, gap.stop + 1]]
+        for wanted, start in (("+5", gap.stop + 1), ("-3", 3)):
+            table = scan(TOPIC, offset=wanted, raw=True, bootstrap_servers=primary.bootstrap_servers)
+            assert table.ranges == {ORDERS: (start, gap.stop + 2)}
