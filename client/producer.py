@@ -110,6 +110,8 @@ class Producer(TransactionMethods, Generic[V, K]):
             or (type(value) is not bytes and value is not None)
             or (key is not None and type(key) is not bytes)
         ):
+            if self._serializer.caches_schema_ids and not self._started().knows_cluster:
+                self._thread.run(self._core.find_cluster(topic))
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
@@ -277,6 +279,8 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     ) -> AsyncDeliveryFuture:
         """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
         core = self._started()
+        if self._serializer.caches_schema_ids and not core.knows_cluster:
+            await core.find_cluster(topic)
         if self._serializer.is_async:
             key_bytes, value_bytes, headers = await self._serializer.serialize_async(topic, key, value, headers)
         else:

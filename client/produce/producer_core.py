@@ -106,6 +106,7 @@ class ProducerCore:
         )
         self.failures = Failures()
         self.runs_service = False
+        self.knows_cluster = False  # True after `find_cluster`
         self.transactions = (
             None
             if config.transactional_id is None
@@ -352,6 +353,15 @@ class ProducerCore:
             raise MessageSizeTooLargeError(f"the record has about {size} bytes, but {name} allows {limit}")
 
     # --- the event loop -------------------------------------------------------------------------------------------
+
+    async def find_cluster(self, topic: str) -> None:
+        """Learns the cluster's id, which must come before the first schema id. See `wait_for_topic` for the errors.
+
+        Otherwise a restore in between could lose that schema, and the sender would not notice another cluster.
+        """
+        self.check_accepts()
+        await self.wait_for_topic(topic, self.config.max_block_ms)
+        self.knows_cluster = True
 
     async def wait_for_topic(self, topic: str, timeout_ms: float, *, limit_ms: float | None = None) -> None:
         """Returns when the partitions of the topic are known. `limit_ms` is the user's timeout, if a part of it is

@@ -12,7 +12,7 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import StringSerializer
 from harness.fake_broker import FakeCluster
 from harness.serialization import canned_registry
-from klamm.client import AsyncProducer, SchemaRegistryError
+from klamm.client import AsyncProducer, Producer, SchemaRegistryError
 from klamm.schemas import Registry
 
 SCHEMA = r'{"subject": "orders-value", "id": 1, "version": 1, "schema": "\"string\""}'
@@ -63,5 +63,32 @@ def test_any_other_producer_follows_a_new_cluster() -> None:
                 await producer.send_and_wait("refunds", "tea")  # which needs metadata, and so shows the new id
                 await producer.send_and_wait("orders", "milk")
             assert partition.end_offset == 2
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_blocking", [False, True], ids=["asyncio", "blocking"])
+def test_a_restore_just_after_the_first_schema_was_registered_is_noticed(is_blocking: bool) -> None:
+    def send_blocking(**arguments: Any) -> None:
+        with Producer(**arguments) as producer:
+            producer.send("orders", "tea").get()
+
+    async def send(**arguments: Any) -> None:
+        async with AsyncProducer(**arguments) as producer:
+            await producer.send_and_wait("orders", "tea")
+
+    async def scenario() -> None:
+        async with FakeCluster() as cluster:
+            [partition] = cluster.create_topic("orders")
+
+            def to_avro(value: str, _: object) -> Any:
+                restore(cluster)
+                return value
+
+            serializer = AvroSerializer(SchemaRegistryClient.new_client({"url": "mock://"}), '"string"', to_avro)
+            arguments = {"bootstrap_servers": cluster.bootstrap_servers, "value_serializer": serializer}
+            with pytest.raises(SchemaRegistryError):
+                await (asyncio.to_thread(send_blocking, **arguments) if is_blocking else send(**arguments))
+            assert partition.end_offset == 0
 
     asyncio.run(scenario())
