@@ -28,7 +28,8 @@ TESTS = {
     ],
     "Copying a queue's settings": [
         "only_an_administrator_may_name_the_author_of_a_setting",
-        "copied_settings_keep_their_authors_or_lose_their_copies",
+        "settings_follow_with_their_authors",
+        "copies_of_jobs_need_consent_for_each_topic_of_an_unknown_author",
     ],
 }
 

@@ -451,10 +451,10 @@ OF_KLAMM: Final = (
         "table_folder.mkdir(",
     ),
     Hole(
-        "test_copied_settings_keep_their_authors_or_lose_their_copies",
-        "migration/groups.py",
-        "safe_to_copy(missing[group])",
-        "missing[group]",
+        "test_copies_of_jobs_need_consent_for_each_topic_of_an_unknown_author",
+        "migration/group_settings.py",
+        "safe_to_copy(settings)",
+        "settings",
     ),
     Hole(
         "test_only_an_administrator_may_name_the_author_of_a_setting",
