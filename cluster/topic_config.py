@@ -555,6 +555,6 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     shown = key if len(key) <= 80 else key[:80] + "..."
     names = sorted(set(known) - WITHOUT_EFFECT.keys())
     near = get_close_matches(shown, names, n=1, cutoff=0.6)
-    usual = [name for name in names if name not in TIERING_KEYS and name != TOPIC_IDS]
+    usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, OFFSET_GAPS)]
     help_text = f"did you mean {near[0]}?" if near else f"known keys are {', '.join(usual)}"
     return f"Unknown {scope} configuration {shown!r}: {help_text}"
