@@ -98,7 +98,8 @@ def test_clients_outside_log_in_while_those_inside_need_not(tmp_path: Path) -> N
             channel.subscribe(states.append, try_to_connect=True)
             wait_for(lambda: grpc.ChannelConnectivity.READY in states[:-1])
             channel.unsubscribe(states.append)
-        assert [connection.port for connection in admin.list_connections().connections] == [before.port]
+        # The broker notices closed connections only from time to time.
+        wait_for(lambda: [connection.port for connection in admin.list_connections().connections] == [before.port])
 
 
 def test_a_login_at_one_listener_does_not_open_the_other(tmp_path: Path) -> None:
