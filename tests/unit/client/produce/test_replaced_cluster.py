@@ -7,22 +7,29 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from confluent_kafka.schema_registry import SchemaRegistryClient
-from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import StringSerializer
 from harness.fake_broker import FakeCluster
 from harness.serialization import canned_registry
 from klamm.client import AsyncProducer, Producer, SchemaRegistryError
 from klamm.schemas import Registry
 
+pytestmark = pytest.mark.slow
+
 SCHEMA = r'{"subject": "orders-value", "id": 1, "version": 1, "schema": "\"string\""}'
+
+
+def avro_serializer(to_avro: Any = None) -> Any:
+    """The imports need packages that the quick tests do not install."""
+    from confluent_kafka.schema_registry import SchemaRegistryClient
+    from confluent_kafka.schema_registry.avro import AvroSerializer
+
+    return AvroSerializer(SchemaRegistryClient.new_client({"url": "mock://"}), '"string"', to_avro)
 
 
 @pytest.fixture(params=["klamm", "confluent"])
 def with_schemas(request: pytest.FixtureRequest) -> Iterator[dict[str, Any]]:
     if request.param == "confluent":
-        client = SchemaRegistryClient.new_client({"url": "mock://"})
-        yield {"value_serializer": AvroSerializer(client, '"string"')}
+        yield {"value_serializer": avro_serializer()}
         return
     with canned_registry(200, SCHEMA) as url:
         yield {"value_type": str, "value_schema": "latest", "registry": Registry(url)}
@@ -85,7 +92,7 @@ def test_a_restore_just_after_the_first_schema_was_registered_is_noticed(is_bloc
                 restore(cluster)
                 return value
 
-            serializer = AvroSerializer(SchemaRegistryClient.new_client({"url": "mock://"}), '"string"', to_avro)
+            serializer = avro_serializer(to_avro)
             arguments = {"bootstrap_servers": cluster.bootstrap_servers, "value_serializer": serializer}
             with pytest.raises(SchemaRegistryError):
                 await (asyncio.to_thread(send_blocking, **arguments) if is_blocking else send(**arguments))
