@@ -434,6 +434,9 @@ class BucketWorld:
         for topic in TOPICS[2:]:
             for attempt in itertools.count(1):
                 image = self.oracle.image
+                # A recovery takes the replicas that it finds on the disks. A producer that creates a deleted topic
+                # before the operator does gets the cluster's defaults.
+                may_differ = self.recovers or "segment.bytes" not in image.topic_overrides(topic)
                 with suppress(KafkaError):
                     if (state := self.state(topic)) is None:
                         await self._admin.create_topics([self.new_topic(topic)])
@@ -441,8 +444,7 @@ class BucketWorld:
                         topic in image.recovery.unset_topics or settings.items() - image.topic_overrides(topic).items()
                     ):
                         await self.configure(topic, settings)
-                    elif len(state.replicas) != self.replicas and not state.removing_replicas and self.recovers:
-                        # A recovery has lost the assignment, and has taken the replicas that it found on the disks.
+                    elif len(state.replicas) != self.replicas and not state.removing_replicas and may_differ:
                         replicas = list(dict.fromkeys((*state.replicas, *self.world.brokers)))[: self.replicas]
                         await self._admin.alter_partition_reassignments({(topic, 0): replicas})
                     elif state.leader is not None and len(state.isr) == len(state.replicas) == self.replicas:
