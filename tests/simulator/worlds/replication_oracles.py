@@ -84,7 +84,10 @@ class Oracles:
         self._high_watermarks[key] = (high_watermark, state.under_min_isr)
         self._partition_epochs[key] = state.isr.partition_epoch
         proposed = {} if state.isr.pending is None else dict(state.isr.pending.broker_epochs)
-        for member in state.isr.maximal:
+        # A replaced leader may still count on a replica that one reassignment has deleted, and the next adds again.
+        newest = self._cluster.image.partition(tp.topic_id, tp.partition)
+        added_since = newest.adding_replicas if newest is not None and newest.leader_epoch > epoch else ()
+        for member in state.isr.maximal.difference(added_since):
             log = self._log_of(member, tp)
             # A proposal is for one broker epoch: a later process is not bound by what the first one had on its disk.
             joins_as = None if member in state.isr.committed else proposed.get(member)
