@@ -60,6 +60,8 @@ class Bounds:
         self.settled_s = self.reconnect_s + election_timeout_s
         # The transfer is aborted at this time, by a timer that is rounded up.
         self.hand_over_s = raft.election_timeout_ms_min / 1000 + 0.01
+        # It takes a round trip to bring the transferee up to date, and one until its request for votes arrives.
+        self.has_time_to_hand_over = 2 * trip_s < self.hand_over_s
 
         # --- brokers and partitions ---
 

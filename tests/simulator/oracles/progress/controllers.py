@@ -116,7 +116,7 @@ class ControllerProgress:
 
     def _check_successor(self, before: _Tenure, active: _Tenure) -> None:
         was_healthy = self._health.since_s(*self._hosts) + self._bounds.settled_s < before.held_s
-        if was_healthy and active.node.node_id != before.transferee:
+        if was_healthy and self._bounds.has_time_to_hand_over and active.node.node_id != before.transferee:
             self._report(
                 31, f"{before.node.name} handed over to controller {before.transferee}; {active.node.name} took over"
             )
