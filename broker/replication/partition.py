@@ -226,6 +226,9 @@ class Partition:
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
         """Returns False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
         known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)
+        following = self.log.epoch_cache.epoch_for_offset(end_offset)
+        if following is not None and following < leader_epoch:  # this shows a fork even if the log starts there
+            return False
         return end_offset <= self.log.log_end_offset and known in (None, leader_epoch)
 
     @property
