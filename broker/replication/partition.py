@@ -223,6 +223,13 @@ class Partition:
         """Where a new replica begins. Recovered metadata may know less of the bucket than this disk has dropped."""
         return Offset(max(self.log.uploaded_below if self.remote.newest else 0, self.log.log_start_offset))
 
+    @property
+    def intact_only_in_bucket_below(self) -> int:
+        """The end of the last damage that no replica can repair, but whose records the bucket has; or else 0."""
+        log = self.log
+        ends = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
+        return max(ends, default=0)
+
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
         """Returns False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
         known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)

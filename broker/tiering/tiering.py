@@ -237,8 +237,7 @@ class Tiering:
 
         # Records that no replica has intact are read from the bucket, so the log starts after them.
         log = partition.log
-        lost = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
-        start = max([partition.start_offset, *lost])
+        start = max(partition.start_offset, partition.intact_only_in_bucket_below)
         start = min(start, partition.high_watermark)
         if start > log.log_start_offset:
             try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from simulator.worlds.bucket import play
 
-FOUND_BUGS = (29, 34, 92, 1000, 1376, 2419, 2772, 5195, 5613, 6031, 6576, 7787, 111471, 257131, 349966, 933353)
+FOUND_BUGS = (29, 34, 92, 1000, 1376, 2419, 2772, 5195, 5613, 6031, 6576, 7787, 111471, 257131, 344969, 349966, 933353)
 
 
 @pytest.mark.full(keep=1)
