@@ -232,11 +232,15 @@ class Partition:
 
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
         """Returns False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
-        known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)
-        following = self.log.epoch_cache.epoch_for_offset(end_offset)
-        if following is not None and following < leader_epoch:  # this shows a fork even if the log starts there
+        if self._has_older_epoch_at(end_offset, leader_epoch):
             return False
+        known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)
         return end_offset <= self.log.log_end_offset and known in (None, leader_epoch)
+
+    def _has_older_epoch_at(self, offset: int, leader_epoch: int) -> bool:
+        """Returns True if `offset` is known to have an older epoch. That shows a fork even if the log starts there."""
+        epoch = self.log.epoch_cache.epoch_for_offset(offset)
+        return epoch is not None and epoch < leader_epoch and not self.log.damage.at(offset)
 
     @property
     def continues_bucket(self) -> bool:
@@ -265,7 +269,11 @@ class Partition:
         """
         log = self.log
         end_offset = Offset(self.remote.end_offset)
-        is_guess = log.damage.at(end_offset - 1) or end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
+        newest = self.remote.newest
+        is_compacted = end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
+        # The gaps that compaction leaves can make an epoch seem newer than it was, but never older.
+        is_forked = bool(newest) and self._has_older_epoch_at(end_offset, newest[-1].blocks[-1].leader_epoch)
+        is_guess = log.damage.at(end_offset - 1) or (is_compacted and not is_forked)
         if end_offset <= log.log_end_offset and is_guess:  # the epochs of damaged and compacted batches are not known
             return
         log.state.due_ms = 0

@@ -6,6 +6,7 @@ folder's checkpoint, which knows the latest epoch as of a few seconds ago.
     what disagrees                                   who is wrong      what happens
     the checkpoint and a summary, or several batches the checkpoint    it is rebuilt
     one batch, out of order or off by one bit        the batch         it gets the epoch of the checkpoint
+    the first batch, unless its epoch ends with it   the batch         it gets the epoch of the checkpoint
     one batch otherwise                              the checkpoint    it is rebuilt
     the checkpoint lacks a committed epoch           the checkpoint    it is rebuilt
     unsynced batches after a power cut               unknown           the log is cut there (rule 18)
@@ -88,6 +89,8 @@ class _Judge:
             said = None
         if run.epoch < low or (high is not None and low <= high < run.epoch):
             return said if said is not None else low if neighbours[0] or high is None else high
+        if index == 0 and said is not None and said == high:  # no earlier batch can show that its epoch is too low
+            return said
         if said is None or self.checkpoint is None or (said ^ run.epoch).bit_count() != 1:
             return run.epoch
         if any(entry.epoch == run.epoch for entry in self.checkpoint.entries) or self.is_confirmed_from(index):

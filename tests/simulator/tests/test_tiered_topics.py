@@ -38,6 +38,7 @@ from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurati
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
+from klamm.proto.records.batch import batches
 from simulator.damage.lost_quorum import recover
 from simulator.machine.bucket import SimulatedBucket
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
@@ -45,6 +46,7 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
 T: Final = TopicPartition("t", 0)
 TIERED: Final = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
 KEPT: Final = {**TIERED, "local.retention.bytes": "-1"}
+EPOCH_POSITION: Final = 12  # of the leader epoch in a batch; the CRC does not cover it
 BUCKET: Final = {"remote.log.storage.url": "file:///bucket", "log.retention.check.interval.ms": "1000"}
 
 
@@ -407,6 +409,68 @@ def test_a_sole_replica_reads_from_the_bucket_what_is_damaged_on_its_disk(hides_
         await asyncio.sleep(10)
         await it.write(10)
         assert await it.read() == list(range(15)) and it.leader.remote.end_offset > 9 and not it.problems()
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
+async def start_log_where_bucket_ends(it: Tiered) -> None:
+    """Leaves offsets 0 to 2 only in the bucket and 3 to 5 only on the disk. Their epoch has several bits set."""
+    while it.leader.leader_epoch is None or it.leader.leader_epoch.bit_count() < 2:
+        await it.change_leader()
+    await it.write(3, settles=False)
+    await it.configure({"segment.ms": "1000", "local.retention.ms": "1"})
+    await asyncio.sleep(10)
+    await it.configure({"segment.ms": None, "local.retention.ms": None})
+    await it.write(3)
+    assert it.leader.log.log_start_offset == it.leader.remote.end_offset == 3
+
+
+async def restart_with_epoch_zero(it: Tiered, batch_count: int, *, keeps_checkpoint: bool) -> None:
+    """Restarts the leader, and sets the epoch of the first batches of its active segment to 0 while it is down."""
+    node, log = it.leader_node, it.leader.log
+    path = log.segments.active.path
+    await log.flush()
+    await asyncio.sleep(10)
+    node.kill()
+    data = bytearray(node.disk.contents()[path])
+    for position, _ in list(batches(bytes(data)))[:batch_count]:
+        data[position + EPOCH_POSITION : position + EPOCH_POSITION + 4] = bytes(4)
+    node.disk.overwrite(path, bytes(data))
+    if not keeps_checkpoint:
+        node.disk.overwrite(f"{log.directory}/leader-epoch-checkpoint", None)
+    node.start()
+    await asyncio.sleep(10)
+
+
+def test_a_wrong_epoch_in_the_first_batch_is_no_fork_from_the_bucket() -> None:
+    async def scenario(it: Tiered) -> None:
+        await start_log_where_bucket_ends(it)
+        await restart_with_epoch_zero(it, 1, keeps_checkpoint=True)
+        assert await it.read() == list(range(6))
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
+def test_the_epoch_of_a_damaged_first_batch_is_no_fork_from_the_bucket() -> None:
+    async def scenario(it: Tiered) -> None:
+        await start_log_where_bucket_ends(it)
+        it.damage_batch(it.leader_node, 3)
+        await restart_with_epoch_zero(it, 1, keeps_checkpoint=False)
+        assert it.leader.log.log_end_offset == 6
+        await it.admin.delete_records({T: 4})
+        assert await it.read() == [4, 5]
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
+def test_a_log_that_was_once_compacted_starts_over_after_a_fork_at_its_start() -> None:
+    async def scenario(it: Tiered) -> None:
+        await start_log_where_bucket_ends(it)
+        it.leader.log.state.allow_gaps(6)
+        await restart_with_epoch_zero(it, 3, keeps_checkpoint=False)  # as if an earlier leader had written them
+        assert it.leader.continues_bucket
+        await it.write(20)
+        assert it.leader.remote.end_offset > 10 and await it.read() == [0, 1, 2, *range(6, 26)]
 
     with_topic(scenario, KEPT, brokers=1)
 
