@@ -279,7 +279,7 @@ def _records(
 ) -> tuple[Buffer, Sequence[AbortedTransaction] | None]:
     """Reads from the disk or the bucket. Under read_committed, it also returns the aborted transactions."""
     log = partition.log
-    if offset < log.log_start_offset or (log.damage.any and offset < partition.intact_only_in_bucket_below):
+    if offset < log.log_start_offset or (log.damage.any and partition.must_read_from_bucket(offset)):
         if partition.history is None:
             raise BucketError(NO_BUCKET)
         old, aborted = partition.history.read(

@@ -47,6 +47,7 @@ from .transactions.stable_fetches import SURELY_ENOUGH_BYTES, StableFetches
 
 if TYPE_CHECKING:
     from ..bucket.history import History
+from ..bucket.objects import Block
 
 logger = logging.getLogger(__name__)
 
@@ -229,6 +230,18 @@ class Partition:
         log = self.log
         ends = [damaged.end_offset for damaged in log.damage.unrepairable if damaged.end_offset <= log.uploaded_below]
         return max(ends, default=0)
+
+    @property
+    def last_copies(self) -> list[Block]:
+        """The blocks that are damaged in the bucket, and of which this disk still has records."""
+        damaged = () if self.history is None else self.history.damaged
+        return [block for block in damaged if block.end_offset > self.log.log_start_offset]
+
+    def must_read_from_bucket(self, offset: int) -> bool:
+        """Returns True if `offset` is below `intact_only_in_bucket_below`, unless the disk has its last copy."""
+        if offset >= self.intact_only_in_bucket_below:
+            return False
+        return not any(block.base_offset <= offset < block.end_offset for block in self.last_copies)
 
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
         """Returns False if this log is known to lack the batch of that epoch which ends at `end_offset`."""

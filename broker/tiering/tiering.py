@@ -236,8 +236,10 @@ class Tiering:
             self._start(leader, uploader.prepare_producers)
 
         # Records that no replica has intact are read from the bucket, so the log starts after them.
+        # It must not drop records that the bucket has lost, though.
         log = partition.log
-        start = max(partition.start_offset, partition.intact_only_in_bucket_below)
+        start = min([partition.intact_only_in_bucket_below, *(block.base_offset for block in partition.last_copies)])
+        start = max(start, partition.start_offset)
         start = min(start, partition.high_watermark)
         if start > log.log_start_offset:
             try:

@@ -475,6 +475,25 @@ def test_a_log_that_was_once_compacted_starts_over_after_a_fork_at_its_start() -
     with_topic(scenario, KEPT, brokers=1)
 
 
+def test_damage_on_the_disk_does_not_cost_the_last_copy_of_a_lost_object() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        objects, key, history = it.world.bucket.objects, it.object_keys()[0], it.leader.history
+        assert history is not None
+        lost_object = objects.pop(key)
+        it.damage_batch(it.leader_node, 20)
+        history.damaged[next(history.object_list().blocks_from(0))] = "lost"
+        await asyncio.sleep(10)  # the repair of the object finds the damage on the disk
+        assert it.leader.log.log_start_offset == 0 and it.leader.log.damage.unrepairable
+        assert await it.read() == list(range(30))
+
+        objects[key] = lost_object
+        await asyncio.sleep(90)
+        assert it.leader.log.log_start_offset > 20 and await it.read() == list(range(30)) and not it.problems()
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
 def test_b11_uploads_that_are_never_committed_are_reported() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(1)
