@@ -267,7 +267,9 @@ class BucketOracle(Findings):
         )
         if outcome.error is ErrorCode.OFFSET_OUT_OF_RANGE and is_uploaded and partition.leader is not None:
             self.report("B8", f"{what} is out of range")
-        is_on_disk = not is_old and all(lost.end_offset <= offset for lost in partition.log.damage.unrepairable)
+        log = partition.log
+        is_before_damage = any(offset < lost.end_offset <= log.uploaded_below for lost in log.damage.unrepairable)
+        is_on_disk = not is_old and not is_before_damage
         if is_on_disk and (outcome.is_downloading or "bucket" in outcome.message):
             self.report("B9", f"{what} needs the bucket, though the disk has the records")
         if outcome.error or outcome.is_downloading or outcome.diverging_epoch or outcome.preferred_read_replica:
