@@ -24,6 +24,7 @@ from simulator.worlds.cluster import ClusterWorld, simulate
 
 STEP_S: Final = 0.01
 _HEALED_WITHIN_S: Final = 90.0
+_BUCKET_PROBLEMS: Final = ("BUCKET_UNAVAILABLE", "BUCKET_DAMAGED", "UPLOADS_BEHIND", "BACKUP_BEHIND")
 
 Script = Callable[[ClusterWorld], Awaitable[None]]
 
@@ -158,7 +159,8 @@ class Run:
         while (lacking := self.oracles.healed()) is not None:
             self._check()
             # A round needs many calls in a row, so the status may rightly report a bucket that fails half of them.
-            if loop.time() > deadline - _HEALED_WITHIN_S / 2:
+            is_about_bucket = any(f" reports {kind} " in lacking for kind in _BUCKET_PROBLEMS)
+            if is_about_bucket and loop.time() > deadline - _HEALED_WITHIN_S / 2:
                 self.world.bucket.heal()
             if loop.time() > deadline:
                 raise AssertionError(f"liveness: {_HEALED_WITHIN_S:g} s after healing {lacking}")
