@@ -29,6 +29,9 @@ _LOCKS_ARE_GONE: Final = frozenset(
 )
 """A client must not mistake these for retriable errors. The last is from a leader that never delivered the job."""
 _NOT_HELD: Final = "this stream holds no such job: it was acknowledged before, or its lock has ended"
+_NO_LADDER: Final = (
+    "{topic!r} is compacted, or has no delays yet. Set them up with `klamm queues setup QUEUE --topic {topic}`"
+)
 
 Timed = Callable[[], AbstractContextManager[None]]
 """Counts a request for the metrics, with its time."""
@@ -48,7 +51,15 @@ class _Held(NamedTuple):
 class HeldJobs:
     """A record that is delivered again gets a new id. The old one then means nothing, so it cannot end the new lock."""
 
-    def __init__(self, outbox: Outbox, spawn: Callable[[Coroutine[Any, Any, None]], object], timed: Timed) -> None:
+    def __init__(
+        self,
+        outbox: Outbox,
+        spawn: Callable[[Coroutine[Any, Any, None]], object],
+        timed: Timed,
+        retry_refusal: Callable[[str], str | None],
+    ) -> None:
+        """Creates an empty list. `retry_refusal` says why the group may not delay the jobs of a topic."""
+        self._retry_refusal = retry_refusal
         self._timed = timed
         self._outbox = outbox
         self._spawn = spawn
@@ -131,6 +142,9 @@ class HeldJobs:
                 self._report(
                     acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader"
                 )
+            elif error is ErrorCode.INVALID_TOPIC_EXCEPTION:
+                reason = self._retry_refusal(place.topic) or _NO_LADDER.format(topic=place.topic)
+                self._report(acknowledgement, error, f"the delay is refused: {reason}")
             else:
                 self._report(acknowledgement, error, _message_of(error, place.topic))
 
@@ -141,12 +155,6 @@ class HeldJobs:
 
 
 def _message_of(error: ErrorCode, topic: str) -> str:
-    if error is ErrorCode.INVALID_TOPIC_EXCEPTION:
-        return (
-            f"the delay is refused: {topic!r} is compacted, or no user with Write on it has set up delays for this "
-            f"group. Run `klamm queues setup QUEUE --topic {topic}`. If the user who set the queue up lacks Write, "
-            "take it over with `klamm configs alter --group QUEUE share.queue.topics=ALL_ITS_TOPICS`"
-        )
     if error is ErrorCode.INVALID_RECORD:
         return "the job is too large to copy, or was delayed too often, so a change of leader would end its delay"
     if error is ErrorCode.POLICY_VIOLATION:

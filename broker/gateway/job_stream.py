@@ -12,6 +12,7 @@ import math
 import uuid
 from collections import defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from ...cluster.image import MetadataImage, TopicImage
@@ -31,6 +32,7 @@ from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..peers.forwarder import Forwarder
 from ..security.sasl.exchange import LoginError
+from ..shares.context import ShareContext
 from .caller import Caller
 from .held_jobs import HELD_MAX, HeldJobs, Timed
 from .job_source import JobSource
@@ -54,7 +56,13 @@ class JobStream:
     """Implements `Taker`."""
 
     def __init__(
-        self, forwarder: Forwarder, groups: GroupCoordinator, caller: Caller, subscription: Subscription, timed: Timed
+        self,
+        forwarder: Forwarder,
+        groups: GroupCoordinator,
+        shares: ShareContext,
+        caller: Caller,
+        subscription: Subscription,
+        timed: Timed,
     ) -> None:
         """Checks the subscription, and prepares the stream.
 
@@ -77,7 +85,7 @@ class JobStream:
         key = subscription.resume_key and f"{caller.view.client.principal} {subscription.resume_key}"
         self.member_id = str(uuid.uuid5(uuid.NAMESPACE_OID, key) if key else uuid.uuid4())
         self.generation = subscription.generation
-        self._held = HeldJobs(self.outbox, self._spawn, timed)
+        self._held = HeldJobs(self.outbox, self._spawn, timed, partial(shares.retry_refusal, self.group_id))
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
         self._check_rights()

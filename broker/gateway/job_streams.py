@@ -27,6 +27,7 @@ class JobStreams:
     def __init__(self, forwarder: Forwarder, groups: GroupCoordinator, share_manager: SharePartitionManager) -> None:
         self._forwarder = forwarder
         self._groups = groups
+        self._shares = share_manager.context
         self._streams: dict[JobStream, None] = {}
         leases = Leases(share_manager, forwarder)
         forwarder.service.handlers.update(
@@ -52,7 +53,7 @@ class JobStreams:
         from .job_stream import JobStream  # most brokers never need it
 
         first = await anext(requests, TakeJobsRequest())
-        stream = JobStream(self._forwarder, self._groups, caller, first.subscription, timed)
+        stream = JobStream(self._forwarder, self._groups, self._shares, caller, first.subscription, timed)
         self._streams[stream] = None
         when_done(lambda _: self._close(stream))
         async with aclosing(stream.serve(first, requests)) as responses:

@@ -8,6 +8,7 @@ from ...cluster.features import QUEUE_TOPICS_VERSION
 from ...cluster.group_settings import queue_topics
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.records.batch import Buffer
+from ...proto.refusals import refusal_text
 from ..bucket.downloading import Requester
 from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity
@@ -31,15 +32,30 @@ class Authors:
         client = ClientIdentity(author.principal, author.host)
         return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
 
-    def may_retry(self, group_id: str, settings: GroupSettings, topic: str, metadata_version: int) -> bool:
-        """Returns whether a group's released jobs may return to this topic as new records."""
+    def retry_refusal(self, group_id: str, settings: GroupSettings, topic: str, metadata_version: int) -> str | None:
+        """Returns why a group's released jobs may not return to this topic as new records, or None if they may."""
         if not self._authorizer.enabled:
-            return True
+            return None
         can_list_topics = metadata_version >= QUEUE_TOPICS_VERSION
         if can_list_topics and topic not in queue_topics(group_id, settings.share_queue_topics):
-            return False
+            return (
+                f"the queue {group_id} was not set up for the topic {topic}. A user with Write on that topic can do so "
+                f"with `klamm queues setup {group_id} --topic {topic}`"
+            )
+
         author = settings.retry_author
-        return bool(author.principal) and self.may(author, Operation.WRITE, topic)
+        if not author.principal:
+            reason = f"no user with Write on the topic {topic} has set up the queue {group_id}"
+        elif not self.may(author, Operation.WRITE, topic):
+            needs = refusal_text(author.principal, Operation.WRITE, ResourceType.TOPIC, topic)
+            reason = f"{needs}, because that user has set up the queue {group_id}"
+        else:
+            return None
+        topics = settings.share_queue_topics or topic
+        return (
+            f"{reason}. A user with that right can take it over with "
+            f"`klamm configs alter --group {group_id} share.queue.topics={topics}`"
+        )
 
     async def admit(self, author: Author, batch: Buffer, bytes_max: int) -> Buffer:
         """Compresses a batch of copies, and returns it when the author's quota allows to write it.

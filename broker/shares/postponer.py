@@ -70,12 +70,9 @@ class Postponer:
 
     def ladder(self) -> TopicImage | None:
         """Returns the topic's ladder, or None if it has none or this group may not use it."""
-        context = self._context
-        image = context.image()
         topic = self._partition.topic
-        ladder = retry_ladder(image, topic)
-        settings = context.settings(self._group_id)
-        if ladder is None or not context.authors.may_retry(self._group_id, settings, topic, image.metadata_version):
+        ladder = retry_ladder(self._context.image(), topic)
+        if ladder is None or self._context.retry_refusal(self._group_id, topic):
             return None
         return ladder
 

@@ -140,8 +140,9 @@ def test_the_advice_for_a_refused_delay_repairs_the_queue(
         jobs = iter(queue)
         with pytest.raises(KafkaError) as refusal:
             next(jobs).release(delay=3600).get()
+        assert f"User:{reader.name} needs Write on the topic labels" in str(refusal.value)
         for command in re.findall("`klamm (.+?)`", str(refusal.value)):
-            klamm_as(writer, command.replace("QUEUE", "labels").replace("ALL_ITS_TOPICS", "labels"))
+            klamm_as(writer, command)
         next(jobs).release(delay=3600).get()
     admin.delete_consumer_groups(["labels"])
     admin.delete_topics(["labels", "labels.delayed", "labels.ladder"])

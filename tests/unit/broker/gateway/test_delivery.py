@@ -158,4 +158,4 @@ def test_a_stream_cannot_resume_more_jobs_than_it_can_hold() -> None:
     subscription = Subscription(group=GROUP, topics=["t"], resume_key="key", generation=1, held=held)
     unused: Any = None
     with pytest.raises(InvalidRequestError, match=str(HELD_MAX)):
-        JobStream(unused, unused, unused, subscription, unused)
+        JobStream(unused, unused, unused, unused, subscription, unused)

@@ -179,13 +179,13 @@ async def test_a_group_uses_the_ladder_only_if_a_writer_of_the_topic_has_set_it_
 
 @with_share_leader()
 async def test_a_queue_without_a_list_of_topics_has_the_author_of_its_dead_letters(leader: ShareLeader) -> None:
-    may_retry = leader.share_manager.context.authors.may_retry
+    refusal = leader.share_manager.context.authors.retry_refusal
     leader.configure(share_queue_topics="")
-    assert not may_retry("t", leader.settings, "t", METADATA_VERSION)
+    assert refusal("t", leader.settings, "t", METADATA_VERSION)
     leader.configure(errors_deadletterqueue_copy_record_enable_author=ADMIN)
-    assert may_retry("t", leader.settings, "t", METADATA_VERSION)
-    assert not may_retry(GROUP, leader.settings, "t", METADATA_VERSION)
-    assert may_retry(GROUP, leader.settings, "t", FIRST_METADATA_VERSION)
+    assert not refusal("t", leader.settings, "t", METADATA_VERSION)
+    assert refusal(GROUP, leader.settings, "t", METADATA_VERSION)
+    assert not refusal(GROUP, leader.settings, "t", FIRST_METADATA_VERSION)
 
 
 @with_share_leader()
