@@ -422,6 +422,7 @@ class ClusterInfo(NamedTuple):
     problems: ProblemList = ProblemList()  # empty for a user who may not describe the cluster
     is_test_cluster: bool = False  # its brokers were started with --testing
     bucket: BucketInfo | None = None  # None without one, and for a user who may not describe the cluster
+    id_floor: int = 0  # after a restore or a forced promotion, new schema ids continue above this number
 
 
 class Reassignment(NamedTuple):

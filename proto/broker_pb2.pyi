@@ -963,6 +963,7 @@ class DescribeClusterResponse(_message.Message):
     IS_TEST_CLUSTER_FIELD_NUMBER: _builtins.int
     OWN_PROBLEMS_FIELD_NUMBER: _builtins.int
     BUCKET_FIELD_NUMBER: _builtins.int
+    ID_FLOOR_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -973,6 +974,8 @@ class DescribeClusterResponse(_message.Message):
     """the newest that this broker knows"""
     is_test_cluster: _builtins.bool
     """the broker was started with --testing"""
+    id_floor: _builtins.int
+    """schema ids up to here may have been given out in a history that was lost"""
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerDescription]:
         """fenced ones too"""
@@ -1002,10 +1005,11 @@ class DescribeClusterResponse(_message.Message):
         is_test_cluster: _builtins.bool = ...,
         own_problems: _problems_pb2.ProblemReport | None = ...,
         bucket: Global___BucketDescription | None = ...,
+        id_floor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -86,7 +86,8 @@ class ClusterLog:
         await self._producer.start()
         await self._consumer.start()
         self._consumer.assign([self._partition])
-        return LogInfo(cluster.cluster_id, self._topic_id, int(settings["delete.retention.ms"]) / 1000, earlier_ids)
+        tombstone_retention_s = int(settings["delete.retention.ms"]) / 1000
+        return LogInfo(cluster.cluster_id, self._topic_id, tombstone_retention_s, earlier_ids, cluster.id_floor)
 
     async def end_offset(self) -> int:
         """Returns the end offset of the topic. See `Log`."""

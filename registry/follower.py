@@ -105,7 +105,8 @@ class Follower:
         replay.advance_to(position)
 
     def _new_replay(self) -> Replay:
-        return Replay(State(self._default_level), self._info.topic_id, self._counters, self._info.earlier_topic_ids)
+        state = State(self._default_level, self._info.cluster_id_floor)
+        return Replay(state, self._info.topic_id, self._counters, self._info.earlier_topic_ids)
 
 
 def _has_gap(replay: Replay, records: Sequence[LogRecord], position: int) -> bool:

@@ -36,6 +36,7 @@ class LogInfo(NamedTuple):
     topic_id: str
     tombstone_retention_s: float
     earlier_topic_ids: tuple[str, ...] = ()  # of the topics that this one was copied from, with their offsets
+    cluster_id_floor: int = 0  # see `State`
 
 
 class Log(Protocol):

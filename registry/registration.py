@@ -255,7 +255,8 @@ def _find(state: State, answers: Answers, submission: Submission, versions: list
 def _id_for(state: State, context: str, content: Content) -> int:
     same = {version.id for version in state.with_guid(content.guid()) if version.context == context}
     known = [schema_id for schema_id in same if state.with_id(context, schema_id)[-1].content == content]
-    return min(known, default=max(state.highest_ids.get(context, 0), state.id_floor) + 1)
+    highest_id = max(state.highest_ids.get(context, 0), state.id_floor, state.cluster_id_floor)
+    return min(known, default=highest_id + 1)
 
 
 def _next_version(state: State, subject: str) -> int:

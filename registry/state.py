@@ -18,13 +18,14 @@ _Place = tuple[str, int]  # a subject and a version
 class State:
     """Subjects, settings and ids. A scope is a subject, a context such as `:.staging:`, or "" for the registry."""
 
-    def __init__(self, default_level: str = DEFAULT_LEVEL) -> None:
+    def __init__(self, default_level: str = DEFAULT_LEVEL, cluster_id_floor: int = 0) -> None:
         self.default_level = default_level
         self.subjects: dict[str, dict[int, Version]] = {}  # none is empty
         self.configs: dict[str, Json] = {}
         self.modes: dict[str, str] = {}
         self.highest_ids: dict[str, int] = {}  # by context; never falls
         self.id_floor = 0  # ids and versions up to here may have been given out in a history that was lost (rule 51)
+        self.cluster_id_floor = cluster_id_floor  # the same by the gaps in other topics, as a backup may lack this one
         self.deleted_ids: dict[tuple[str, int], str] = {}  # by context and id: the GUID at its first hard delete
         self.stored_bytes = 0  # an estimate of the memory that all this takes
         self._by_id: dict[tuple[str, int], dict[_Place, None]] = {}

@@ -117,8 +117,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         self._commit_topics = CommitTopics(clock, lambda: self._image, self._refresh)
         self._ask_broker = ask_broker
         self._expiry_due = asyncio.Event()
-        self._epoch_floor = EpochFloor(lambda: self._image, clock)
-        topics = ImageTopics(self._image, self._epoch_floor.current)
+        self.epoch_floor: Final = EpochFloor(lambda: self._image, clock)
+        topics = ImageTopics(self._image, self.epoch_floor.current)
         self._context = GroupContext(
             clock=clock,
             timer=self._timer,
@@ -160,7 +160,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         That includes shards whose log is suspended: it may come back in the same epoch, and nobody would tell the
         groups then.
         """
-        self._context.factory.topics = ImageTopics(new, self._epoch_floor.current)
+        self._context.factory.topics = ImageTopics(new, self.epoch_floor.current)
         deleted = {topic.name: topic for topic in old.topics.values() if topic.topic_id not in new.topic_names}
         if deleted:
             self._commit_topics.note_deleted(deleted.values(), self.groups())

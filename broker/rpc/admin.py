@@ -149,6 +149,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             is_test_cluster=self._parts.replica_manager.log_dirs.is_for_tests,
             own_problems=problems,
             bucket=bucket,
+            id_floor=self._parts.groups.epoch_floor.current(),
         )
         for report in (response.own_problems, response.quorum.problems):
             hide_topics(report, client.rights.sees_topic)

@@ -216,6 +216,7 @@ class AsyncAdmin(
             problems=problem_list(None if quorum is None else response.quorum, [response]),
             is_test_cluster=response.is_test_cluster,
             bucket=bucket_info([response]),
+            id_floor=response.id_floor,
         )
 
     async def describe_configs(
