@@ -140,6 +140,7 @@ class Rounds:
         self._error = ""
         self._damage = ""  # why the last round is incomplete
         self._confirmed: RoundName | None = None
+        self._has_made_round = False
         self.last: LastRound | None = None
         self.current_ms: int | None = None
         """Wall time at which the bucket was last found to have everything: that of a round, or later while the cluster
@@ -148,6 +149,13 @@ class Rounds:
     @property
     def is_in_charge(self) -> bool:
         return _maker(self._metadata.image) == self._partitions.broker_id
+
+    @property
+    def _owes_first_round(self) -> bool:
+        """True even before this broker is active, so that the status cannot be healthy for a moment in between."""
+        maker = _maker(self._metadata.image)
+        is_next = maker is None or maker >= self._partitions.broker_id
+        return is_next and not self._has_made_round and not self._bucket.is_replaced
 
     @property
     def _held_back(self) -> list[TiedPartitions]:
@@ -254,8 +262,9 @@ class Rounds:
             self._current_since_ms = now_ms
             self._damage = ""
             self.current_ms = None
-        if self._damage:
-            message = f"The bucket has no complete backup of the current state ({self._damage[:250]})."
+        if self._damage or self._owes_first_round:
+            reason = self._damage[:250] or "this broker has not made its first one yet"
+            message = f"The bucket has no complete backup of the current state ({reason})."
             if self._error:
                 message += f" The last attempt to make one has failed ({self._error[:200]})."
             problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
@@ -288,6 +297,7 @@ class Rounds:
                 self._error = str(error)
                 raise
             self._error = ""
+            self._has_made_round = True
             assert self.last is not None
             held_since = [entry.held_since_ms for entry in self.last.state.partitions if entry.held_since_ms]
             if held_since:

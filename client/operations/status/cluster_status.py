@@ -110,6 +110,7 @@ class ClusterStatus:
     registries: tuple[NodeStatus, ...] = ()  # the schema registry of a cluster on this machine; `address` is a URL
     registry_problems: tuple[str, ...] = ()  # why instances that should be running cannot serve
     bucket: BucketInfo | None = None
+    observers: tuple[int, ...] = ()  # the controllers that run, but were not added to the quorum or were removed
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -143,6 +144,10 @@ class ClusterStatus:
             f"{node.node} does not vote: it is still catching up, or it lost its data (see `{_readmit_command(node)}`)"
             for node in controllers
             if node.voter is False
+        ]
+        problems += [
+            f"{CONTROLLER}-{number} runs, but is not in the quorum: run `klamm controller add {number}`, or stop it"
+            for number in self.observers
         ]
         problems += [f"{node.node} is fenced" for node in running if node.fenced]
         problems += [
@@ -186,6 +191,7 @@ def cluster_status(
     reported: ProblemList = _NOTHING_REPORTED,
     is_test_cluster: bool = False,
     bucket: BucketInfo | None = None,
+    observers: Iterable[int] = (),
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -200,6 +206,7 @@ def cluster_status(
         reported=reported,
         is_test_cluster=is_test_cluster,
         bucket=bucket,
+        observers=tuple(observers),
     )
 
 

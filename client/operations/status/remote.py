@@ -103,6 +103,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         reported=problem_list(quorum, filter(None, (first, *responses)), filter(None, of_controllers)),
         is_test_cluster=newest.is_test_cluster,
         bucket=bucket_info(filter(None, (first, *responses))),
+        observers=() if quorum is None else [node.controller_id for node in quorum.observers],
     )
 
 

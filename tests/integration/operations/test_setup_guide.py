@@ -11,6 +11,7 @@ import sys
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -172,6 +173,8 @@ def recover_from_two_machines(me: Computer, servers: list[Server]) -> None:
     third.start(sample("log-dir-lost"))
     for server in servers:
         wait_for(lambda server=server: "READY" in server.log, timeout_s=90)
+    status = partial(run_client, "klamm status", me.folder, me.environment, exit_code=1)
+    wait_for(lambda: status().count("is not in the quorum") == 2, timeout_s=90)
     me.klamm("klamm controller add 2\nklamm controller add 3")
     assert HEALTHY in me.klamm("klamm status --wait")
     assert third.process is not None

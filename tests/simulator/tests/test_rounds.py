@@ -130,6 +130,20 @@ def run(scenario: Callable[[Cluster], Awaitable[None]], brokers: int = 1, retent
     simulate(1, main, controllers=1, brokers=brokers)
 
 
+def test_a_new_cluster_has_a_fault_until_its_first_round() -> None:
+    async def main(world: ClusterWorld) -> None:
+        world.broker_properties["remote.log.storage.url"] = "file:///bucket"
+        cluster = Cluster(world)
+        await start(world)
+        assert rounds_of(world).last is None
+        assert cluster.is_behind()
+
+        await world.until(lambda: not cluster.is_behind(), "the end of the fault")
+        assert rounds_of(world).current_ms is not None
+
+    simulate(1, main, controllers=1, brokers=1)
+
+
 def numbered(numbers: range) -> dict[int, int]:
     return {number: number for number in numbers}
 

@@ -92,6 +92,11 @@ def test_not_healthy(status: ClusterStatus) -> None:
     assert not status.healthy
 
 
+def test_a_controller_that_waits_for_its_vote_is_a_problem() -> None:
+    (problem,) = _status(observers=(2,)).problems
+    assert "klamm controller add 2" in problem
+
+
 @pytest.mark.parametrize(("entries", "votes"), [(0, False), (7, True), (-1, True)])
 def test_a_readmitted_controller_that_clients_cannot_ask_is_not_taken_for_a_voter(entries: int, votes: bool) -> None:
     node = QuorumNode(controller_id=2, reachable=True, log_end_index=entries)
