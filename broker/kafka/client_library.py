@@ -74,6 +74,14 @@ CLIENT_CASES: Final = (
         what="It sends no full heartbeat after a time-out. Each response has its assignment; its last epoch counts.",
         test="test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost",
     ),
+    ClientCase(
+        name="member-id-before-high-epoch",
+        library="librdkafka",
+        versions="2.16",
+        file="broker/kafka/handlers/shared/member_ids.py",
+        what="A response with an epoch of 2**24 or more has no member id. It would append the epoch's bytes to its id.",
+        test="test_rule_51_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore",
+    ),
     # --- producers ---
     ClientCase(
         name="overtaking-batch",

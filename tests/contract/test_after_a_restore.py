@@ -7,8 +7,8 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from urllib.request import Request, urlopen
@@ -16,48 +16,84 @@ from urllib.request import Request, urlopen
 import pytest
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from contract.printing_consumer import LIBRARIES, TOPIC
+from contract.share_consumers import next_records, worker
+from harness.klamm_command import run_klamm
 from harness.migration import migrate
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
 from klamm.client.operations.lag import group_lag
 from klamm.deploy.local import LocalCluster
 from klamm.tables import scan
+from klamm.testing.relay import Relay
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 
 ORDERS = TopicPartition(TOPIC, 0)
+GROUPS = ("java", *LIBRARIES)
 WAIT_S = 120
+GRACE_S = 10
 SETTINGS = {"remote.log.backup.interval.ms": 500, "offsets.topic.num.partitions": 1}
+
+Recovery = Callable[[LocalCluster, LocalCluster, Path], AbstractContextManager[None]]
 
 
 class Reader:
     """The process of one library's consumer, whose group has the name of the library."""
 
-    def __init__(self, cluster: LocalCluster, library: str, output: Path) -> None:
+    def __init__(self, cluster: LocalCluster, library: str, folder: Path, reset: str) -> None:
         servers = cluster.bootstrap_servers if library == "sdk" else cluster.kafka_bootstrap_servers
-        self._command = [sys.executable, "-P", str(Path(__file__).with_name("printing_consumer.py")), library, servers]
+        program = Path(__file__).with_name("printing_consumer.py")
+        self._command = [sys.executable, "-P", str(program), library, servers, reset]
         if library == "java":
-            arguments = ("--bootstrap-server", servers, "--topic", TOPIC, "--group", library)
+            arguments = ["--bootstrap-server", servers, "--topic", TOPIC, "--group", library]
+            if reset == "earliest":
+                arguments.append("--from-beginning")
             self._command = KafkaTools().command("kafka-console-consumer", *arguments)
+        self.library = library
         self._cluster = cluster
-        self._library = library
-        self._output = output
+        self._output = folder / f"{library}.out"
+        self._errors = folder / f"{library}.err"
         self.start()
 
     def start(self) -> None:
-        with self._output.open("a") as output:
-            self.process = subprocess.Popen(self._command, stdout=output)
+        with self._output.open("a") as output, self._errors.open("a") as errors:
+            self.process = subprocess.Popen(self._command, stdout=output, stderr=errors)
 
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
+        sys.stderr.write(f"--- {self.library}\n" + self._errors.read_text(errors="replace"))  # shown if the test fails
+
+    def restart(self) -> None:
+        """Gives a terminated reader some time to commit and close, then kills it as a supervisor would.
+
+        aiokafka's `stop` retries its last commit forever if it has lost the coordinator just before.
+        """
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(GRACE_S)
+        self.process.kill()
+        self.process.wait()
+        self.start()
+
+    def missing(self, values: list[str]) -> set[str]:
+        return set(values) - set(self._output.read_text().splitlines())
 
     def expect(self, values: list[str]) -> None:
-        def printed() -> set[str]:
-            return set(self._output.read_text().splitlines())
+        def has_finished() -> bool:
+            return values[-1] not in self.missing(values) or self.process.poll() is not None
 
-        what = f"{self._library} reads {values[-1]}"
-        self._cluster.wait_until(lambda: values[-1] in printed(), timeout_s=WAIT_S, what=what)
-        assert not set(values) - printed(), self._library
+        self._cluster.wait_until(has_finished, timeout_s=WAIT_S, what=f"{self.library} reads {values[-1]}")
+        assert not self.missing(values), self.library
+
+    def restart_after_failure(self, error: str) -> None:
+        assert self.process.wait(WAIT_S) != 0, self.library
+        assert error in self._errors.read_text(errors="replace"), self.library
+        self.start()
+
+
+@contextmanager
+def started_readers(cluster: LocalCluster, folder: Path, reset: str = "latest") -> Iterator[list[Reader]]:
+    with ExitStack() as stack:
+        yield [stack.enter_context(closing(Reader(cluster, library, folder, reset))) for library in GROUPS]
 
 
 def send(cluster: LocalCluster, word: str, count: int) -> list[str]:
@@ -83,41 +119,185 @@ def lost_seconds(cluster: LocalCluster) -> Iterator[None]:
     cluster.restore_from_bucket()
 
 
-@pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
-def test_rule_51_consumers_of_all_libraries_read_every_new_record(is_restarted: bool, tmp_path: Path) -> None:
+@contextmanager
+def promoted_standby(primary: LocalCluster, successor: LocalCluster, _folder: Path) -> Iterator[None]:
+    """Makes the successor a standby that lacks what the block writes, and promotes it by force."""
+    migrate("copy", "--once", source=primary.kafka_bootstrap_servers, target=successor.bootstrap_servers)
+    yield
+    primary.kill(1)
+    migrate("promote", "--force", "--yes", "*", source=None, target=successor.bootstrap_servers)
+
+
+@contextmanager
+def restored_directory(primary: LocalCluster, successor: LocalCluster, folder: Path) -> Iterator[None]:
+    """Makes a backup before the block, and restores it into the successor afterwards."""
+
+    def run(command: str, cluster: LocalCluster) -> None:
+        done = run_klamm(command, str(folder), "--bootstrap-servers", cluster.bootstrap_servers, is_known=True)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    run("backup", primary)
+    yield
+    primary.kill(1)
+    run("restore", successor)
+
+
+@contextmanager
+def forwarded_addresses(primary: LocalCluster, successor: LocalCluster) -> Iterator[None]:
+    """Lets the successor answer at the addresses of the dead primary, as after a change in DNS."""
+    (old,) = primary.layout.brokers
+    (new,) = successor.layout.brokers
+    assert old.kafka_port is not None and new.kafka_port is not None
+    kafka_port = new.kafka_port
+    with closing(Relay(lambda: [new.port], old.port)), closing(Relay(lambda: [kafka_port], old.kafka_port)):
+        yield
+
+
+def create_topic(cluster: LocalCluster, *, groups: Sequence[str] = ()) -> None:
+    """Creates the topic, and commits its first offset for these groups."""
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic(TOPIC, 1, 1)])
+        for group in groups:
+            admin.alter_consumer_group_offsets(group, {ORDERS: 0})
+
+
+def read_kept_records(cluster: LocalCluster, readers: list[Reader]) -> None:
+    kept = send(cluster, "kept", 100)
+    for reader in readers:
+        reader.expect(kept)
+
+
+def wait_for_commits(cluster: LocalCluster) -> None:
+    """Waits until all groups have committed the end of the topic."""
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+
+        def check() -> None:
+            for name, group in admin.describe_consumer_groups(GROUPS).items():
+                assert [lag.lag for lag in group_lag(admin, group) if lag.current_offset is not None] == [0], name
+
+        cluster.eventually(check, timeout_s=WAIT_S, what="all groups commit")
+
+
+def read_lost_records_and_pause(cluster: LocalCluster, readers: list[Reader]) -> None:
+    lost = send(cluster, "lost", 50)
+    for reader in readers:
+        reader.expect(lost)
+        reader.process.send_signal(signal.SIGSTOP)  # so that the producer is back first
+
+
+def send_new_records_and_resume(cluster: LocalCluster, readers: list[Reader], *, is_restarted: bool) -> list[str]:
+    """Sends more records than were lost, so that an old position would be in range if its offset were used again."""
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        known = [group.group_id for group in admin.list_consumer_groups() if group.group_id in GROUPS]
+        assert not any(group.members for group in admin.describe_consumer_groups(known).values())
+    new = send(cluster, "new", 80)
+
+    for reader in readers:
+        if is_restarted:
+            reader.process.terminate()
+        reader.process.send_signal(signal.SIGCONT)
+    for reader in readers if is_restarted else ():
+        reader.restart()
+    return new
+
+
+@pytest.fixture
+def needs_java() -> None:
     try:
         KafkaTools()
     except NoKafkaToolsError as error:
         pytest.skip(str(error))
+
+
+running_or_restarted = pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
+
+
+@running_or_restarted
+@pytest.mark.usefixtures("needs_java")
+def test_rule_51_consumers_of_all_libraries_read_every_new_record(is_restarted: bool, tmp_path: Path) -> None:
+    with LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS) as cluster:
+        create_topic(cluster, groups=GROUPS)
+        with started_readers(cluster, tmp_path) as readers:
+            read_kept_records(cluster, readers)
+            with lost_seconds(cluster):
+                read_lost_records_and_pause(cluster, readers)
+            new = send_new_records_and_resume(cluster, readers, is_restarted=is_restarted)
+            for reader in readers:
+                reader.expect(new)
+            wait_for_commits(cluster)
+
+
+@running_or_restarted
+@pytest.mark.parametrize("recovery", [promoted_standby, restored_directory])
+@pytest.mark.usefixtures("needs_java")
+def test_rule_51_consumers_of_all_libraries_skip_nothing_in_another_cluster(
+    recovery: Recovery, is_restarted: bool, tmp_path: Path
+) -> None:
+    with ExitStack() as stack:
+        primary = stack.enter_context(LocalCluster(1, 1, combined=True, spare=False))
+        successor = stack.enter_context(LocalCluster(1, 1, combined=True, spare=False))
+        create_topic(primary, groups=GROUPS)
+        readers = stack.enter_context(started_readers(primary, tmp_path))
+        read_kept_records(primary, readers)
+        wait_for_commits(primary)  # so that no group can recover by reading everything again
+        with recovery(primary, successor, tmp_path / "backup"):
+            read_lost_records_and_pause(primary, readers)
+        stack.enter_context(forwarded_addresses(primary, successor))
+        new = send_new_records_and_resume(successor, readers, is_restarted=is_restarted)
+        for reader in readers:
+            if reader.library == "sdk" and not is_restarted:
+                reader.restart_after_failure("OffsetOutOfRangeError")
+            reader.expect(new)
+        wait_for_commits(successor)
+
+
+class AiokafkaSkipsError(Exception):
+    """aiokafka knows neither topic ids nor leader epochs, so it keeps its position in a topic that has no gap."""
+
+
+KNOWN_SKIP = pytest.mark.xfail(raises=AiokafkaSkipsError, strict=True, reason="a topic created again has no gap")
+
+
+@pytest.mark.parametrize("is_restarted", [pytest.param(False, marks=KNOWN_SKIP), True], ids=["running", "restarted"])
+@pytest.mark.usefixtures("needs_java")
+def test_rule_51_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_round_lacked(
+    is_restarted: bool, tmp_path: Path
+) -> None:
+    """The round lacks the groups' offsets too. With "latest", each group would start at the end, like any new one."""
     with ExitStack() as stack:
         cluster = stack.enter_context(LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS))
-        admin = stack.enter_context(Admin(bootstrap_servers=cluster.bootstrap_servers))
-        admin.create_topics([NewTopic(TOPIC, 1, 1)])
-        readers = []
-        for library in ("java", *LIBRARIES):
-            admin.alter_consumer_group_offsets(library, {ORDERS: 0})
-            readers.append(stack.enter_context(closing(Reader(cluster, library, tmp_path / library))))
-        kept = send(cluster, "kept", 100)
-        for reader in readers:
-            reader.expect(kept)
-
         with lost_seconds(cluster):
-            lost = send(cluster, "lost", 50)
+            create_topic(cluster, groups=GROUPS)
+            readers = stack.enter_context(started_readers(cluster, tmp_path, "earliest"))
+            read_lost_records_and_pause(cluster, readers)
+        if is_restarted:
             for reader in readers:
-                reader.expect(lost)
-                reader.process.send_signal(signal.SIGSTOP)  # so that the producer is back first
-        assert not any(group.members for group in admin.describe_consumer_groups(["java", *LIBRARIES]).values())
-        new = send(cluster, "new", 80)
+                reader.process.kill()  # before the topic exists, or aiokafka could still commit its old position
+        create_topic(cluster)
+        new = send_new_records_and_resume(cluster, readers, is_restarted=is_restarted)
+        failures = {"sdk": "OffsetOutOfRangeError", "confluent-kafka": "The group id does not exist"}
+        for reader in readers:
+            if reader.library in failures and not is_restarted:
+                reader.restart_after_failure(failures[reader.library])
 
-        for reader in readers:
-            if is_restarted:
-                reader.process.terminate()
-            reader.process.send_signal(signal.SIGCONT)
-        for reader in readers if is_restarted else ():
-            reader.process.wait(WAIT_S)
-            reader.start()
-        for reader in readers:
-            reader.expect(new)
+        # A consumer may read on at its old position before it starts over, so the last record proves nothing.
+        wait_for_commits(cluster)
+        skipping = {reader.library for reader in readers if reader.missing(new)}
+        if skipping == {"aiokafka"}:
+            raise AiokafkaSkipsError
+        assert not skipping
+
+
+def test_rule_51_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore() -> None:
+    with LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS) as cluster:
+        create_topic(cluster)
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+            admin.ensure_queue(TOPIC, topics=[TOPIC], delays=False)
+        cluster.stop()
+        cluster.restore_from_bucket()
+        send(cluster, "new", 1)
+        with closing(worker(cluster.kafka_bootstrap_servers, TOPIC)) as consumer:
+            assert [message.value() for message in next_records(consumer)] == [b"new 0"]
 
 
 def register(cluster: LocalCluster, field: str, subject: str = "payments-value") -> tuple[int, int]:

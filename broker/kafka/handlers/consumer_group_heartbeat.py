@@ -21,8 +21,8 @@ from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get
 from .shared.group_partitions import assignment_by_id
+from .shared.member_ids import CLIENT_MAKES_MEMBER_ID, member_id_for_client
 
-_CLIENT_MAKES_MEMBER_ID: Final = 1
 _UNCHANGED_MS: Final = -1
 
 
@@ -34,7 +34,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=result.message or None,
-        member_id=result.member_id,
+        member_id=member_id_for_client(result.member_id, result.member_epoch, context),
         member_epoch=result.member_epoch,
         heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
         assignment=assignment_by_id(result.assignment, context),
@@ -45,7 +45,7 @@ def _asked(request: Any, context: RequestContext) -> ConsumerGroupHeartbeatReque
     names = request.subscribed_topic_names
     rebalance_timeout_ms = round(request.rebalance_timeout / timedelta(milliseconds=1))
     member_id = request.member_id
-    if not member_id and request.member_epoch == JOIN_EPOCH and context.api_version < _CLIENT_MAKES_MEMBER_ID:
+    if not member_id and request.member_epoch == JOIN_EPOCH and context.api_version < CLIENT_MAKES_MEMBER_ID:
         member_id = _new_member_id()
     return ConsumerGroupHeartbeatRequest(
         group_id=request.group_id,

@@ -13,6 +13,7 @@ from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
 from .shared.group_partitions import assignment_by_id
+from .shared.member_ids import member_id_for_client
 
 
 async def handle(request: Any, context: RequestContext) -> Any:
@@ -35,7 +36,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=result.message or None,
-        member_id=result.member_id,
+        member_id=member_id_for_client(result.member_id, result.member_epoch, context),
         member_epoch=result.member_epoch,
         heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
         assignment=assignment_by_id(result.assignment, context),

@@ -10,6 +10,7 @@ from campaigns.holes.catalog import Hole
 
 SWITCHES: Final = {
     "offset-fetch-reconnect": ("result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA", "False"),
+    "member-id-before-high-epoch": ("member_epoch >= _FIRST_FOUR_BYTE_EPOCH", "False"),
     "overtaking-batch": ("if overtaken is None:\n            return None", "if True:\n            return None"),
     "unknown-producer": ("is_first_leader or header.producer_id <= self.forgotten_up_to", "True"),
     "early-batch": ("if code is not None:", "if False:"),
