@@ -7,11 +7,27 @@ import threading
 import weakref
 from collections.abc import Iterable, Mapping
 from datetime import datetime
+from functools import cached_property
 from typing import Any, Final
 
-from ..client import Admin, KafkaConfigurationError, KafkaError, Producer, ShareConsumer
+from ..client import Admin, KafkaConfigurationError, ShareConsumer
+from ..client.arguments import CommonArguments, ProducerArguments, ShareConsumerArguments, invalid
+from ..client.produce.config import ProducerConfig, producer_config
+from ..client.produce.inbox import to_inbox
+from ..client.produce.producer_core import check_size
+from ..client.structs import Headers
 from ..proto.delays import SUFFIXES
+from .job_sender import JobSender
 
+SEND_TIMEOUT_MS: Final = 4_500
+"""Several times as long as an ordinary failover, and short enough for a web request to have its error within 5 s."""
+
+_ARGUMENTS: Final = frozenset(
+    name
+    for name in (*ProducerArguments.__annotations__, *ShareConsumerArguments.__annotations__)
+    # The queue names the group, and the frameworks encode their jobs themselves.
+    if name not in ("group_id", "transactional_id", "registry") and not name.startswith(("key_", "value_"))
+)
 _TOPIC: Final = re.compile(r"(?!__|dlq\.)[a-zA-Z0-9._-]{1,241}")  # with ".delayed", it must still be a topic's name
 _connections: Final[weakref.WeakSet[Connection]] = weakref.WeakSet()
 
@@ -21,15 +37,37 @@ class Connection:
 
     :param prefix: is put before the name of each queue, to give the name of its topic and its share group
     :param queue_options: keywords for `Admin.ensure_queue`
-    :param arguments: `CommonArguments`. The clients take those that are missing from the KLAMM_* variables
+    :param send_timeout_ms: the longest time that `send` takes, including the setup of its queue
+    :param arguments: `ProducerArguments` and `ShareConsumerArguments`, except those for groups, transactions and
+        serialization. The clients take missing `CommonArguments` from the KLAMM_* variables
+    :raises KafkaConfigurationError: an argument is unknown
     """
 
-    def __init__(self, *, prefix: str = "", queue_options: Mapping[str, Any] | None = None, **arguments: Any) -> None:
+    def __init__(
+        self,
+        *,
+        prefix: str = "",
+        queue_options: Mapping[str, Any] | None = None,
+        send_timeout_ms: int = SEND_TIMEOUT_MS,
+        **arguments: Any,
+    ) -> None:
+        if unknown := sorted(arguments.keys() - _ARGUMENTS):
+            valid = sorted({*_ARGUMENTS, "prefix", "queue_options", "send_timeout_ms"})
+            raise KafkaConfigurationError(f"{unknown[0]}: there is no such option; use one of {', '.join(valid)}")
+        if type(send_timeout_ms) is not int or send_timeout_ms < 1:
+            raise invalid("send_timeout_ms", send_timeout_ms, "a whole number of at least 1")
         self._prefix = prefix
         self._queue_options = queue_options or {}
-        self._arguments = arguments
-        self._ensured: set[str] = set()
-        self._producer: Producer | None = None
+        self._send_timeout_ms = send_timeout_ms
+        self._admin_arguments = _declared_by(CommonArguments, arguments)
+        self._consumer_arguments = _declared_by(ShareConsumerArguments, arguments)
+        self._producer_arguments = {
+            "max_block_ms": send_timeout_ms,
+            "delivery_timeout_ms": send_timeout_ms,  # a job whose sender has got an error must not arrive much later
+            "allow_auto_create_topics": False,
+            **_declared_by(ProducerArguments, arguments),
+        }
+        self._sender: JobSender | None = None
         self._lock = threading.Lock()
         _connections.add(self)
 
@@ -48,41 +86,57 @@ class Connection:
 
     def admin(self) -> Admin:
         """Returns a new admin client, which the caller must close."""
-        return Admin(**self._arguments)
+        return Admin(**self._admin_arguments)
 
     def ensure(self, queue: str) -> str:
         """Sets up a queue unless this connection has done so before, and returns the name of its topic."""
         name = self.topic(queue)
-        if name not in self._ensured:
-            with self.admin() as admin:
-                admin.ensure_queue(name, topics=[name], **self._queue_options)
-            self._ensured.add(name)
+        self._open_sender().ensure(name)
         return name
 
+    def check(self, queue: str, value: bytes, *, at: datetime | None = None) -> None:
+        """Raises the errors of `send` that can be found without the brokers.
+
+        :raises KafkaConfigurationError: the queue's name is not valid
+        :raises MessageSizeTooLargeError: the job is larger than `max_request_size`
+        :raises KafkaError: `at` has no time zone, or is too far away
+        """
+        self._check(queue, value, None, at)
+
     def send(self, queue: str, value: bytes, *, delay: float | None = None, at: datetime | None = None) -> None:
-        """Sends a job, and waits until the brokers have stored it. See `Producer.send`."""
-        name = self.ensure(queue)
+        """Sends a job, and waits until the brokers have stored it. See `check` and `Producer.send` for other errors.
+
+        :raises KafkaTimeoutError: `send_timeout_ms` is over, and the job may or may not be stored
+        :raises NodeNotReadyError: no broker has responded since an earlier timeout, so the job was not sent
+        """
+        name = self._check(queue, value, delay, at)  # an outage must not hide an error that no retry can fix
+        self._open_sender().send(name, value, delay, at)
+
+    def _check(self, queue: str, value: bytes, delay: float | None, at: datetime | None) -> str:
+        """Returns the name of the job's topic."""
+        name = self.topic(queue)
+        headers: Headers = ()
+        if delay is not None or at is not None:
+            _, headers, _ = to_inbox(name, None, None, delay, at)
+        check_size(self._producer_config, None, value, headers)
+        return name
+
+    @cached_property
+    def _producer_config(self) -> ProducerConfig:
+        return producer_config(self._producer_arguments)
+
+    def _open_sender(self) -> JobSender:
         with self._lock:
-            if self._producer is None:
-                # A web request waits for this, so the producer's two minutes would be too long.
-                timeout_ms = self._arguments.get("request_timeout_ms", 30_000)
-                self._producer = Producer(
-                    **self._arguments,
-                    max_block_ms=timeout_ms,
-                    delivery_timeout_ms=timeout_ms,
-                    allow_auto_create_topics=False,
+            if self._sender is None or self._sender.is_inherited:
+                self._sender = JobSender(
+                    self._admin_arguments, self._producer_arguments, self._queue_options, self._send_timeout_ms
                 )
-            producer = self._producer
-        try:
-            producer.send(name, value, delay=delay, at=at).get()
-        except KafkaError:
-            self._ensured.discard(name)  # somebody may have deleted the queue
-            raise
+            return self._sender
 
     def consumer(self, queue: str, **arguments: Any) -> ShareConsumer:
         """Returns a new member of a queue's group, which the caller must close. It takes `ShareConsumerArguments`."""
         name = self.ensure(queue)
-        return ShareConsumer(name, group_id=name, **self._arguments, **arguments)
+        return ShareConsumer(name, group_id=name, **(self._consumer_arguments | arguments))
 
     def is_idle(self, admin: Admin, queues: Iterable[str], *, with_delayed: bool = False) -> bool:
         """Returns True if no job is due or running.
@@ -105,13 +159,16 @@ class Connection:
     def close(self) -> None:
         """Closes the producer. The next use reads the environment, connects and sets up its queue again."""
         with self._lock:
-            producer, self._producer = self._producer, None
-            self._ensured.clear()
-        if producer is not None:
-            producer.close(timeout=0)  # each record is stored already, or its sender gets the error
+            sender, self._sender = self._sender, None
+        if sender is not None and not sender.is_inherited:
+            sender.close()
 
 
 def close_all() -> None:
     """Closes all connections of this process, for example before a fork. The test kit calls it around each test."""
     for connection in list(_connections):
         connection.close()
+
+
+def _declared_by(declaration: type, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in arguments.items() if name in declaration.__annotations__}

@@ -157,7 +157,7 @@ class ProducerCore:
         value_size = -1 if value is None else len(value)
         record_headers = NO_HEADERS if not headers else _checked_headers(headers)
         if key_size + value_size > self._unchecked_bytes_max or record_headers:
-            self._check_size(key, value, record_headers)
+            check_size(self.config, key, value, record_headers)
         sticky = None
         if partition is not None:
             if not 0 <= (partition := as_integer(partition)) < known.partition_count:
@@ -343,15 +343,6 @@ class ProducerCore:
             raise IllegalArgumentError(f"the partitioner returned {chosen!r}, which is not a partition of the topic")
         return int(chosen)
 
-    def _check_size(self, key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]) -> None:
-        size = len(key or b"") + len(value or b"") + _BATCH_OVERHEAD_MAX
-        for name, content in headers:
-            size += 4 * len(name) + len(content or b"") + 10
-        limit = min(self.config.max_request_size, self.config.buffer_memory)
-        if size > limit:
-            name = "max_request_size" if limit == self.config.max_request_size else "buffer_memory"
-            raise MessageSizeTooLargeError(f"the record has about {size} bytes, but {name} allows {limit}")
-
     # --- the event loop -------------------------------------------------------------------------------------------
 
     async def find_cluster(self, topic: str) -> None:
@@ -524,6 +515,22 @@ class ProducerCore:
             for waiter in waiters:
                 if not waiter.done():
                     waiter.set_result(None)
+
+
+def check_size(
+    config: ProducerConfig, key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, bytes | None]]
+) -> None:
+    """Checks that a producer with these settings accepts a record.
+
+    :raises MessageSizeTooLargeError: the record is too large
+    """
+    size = len(key or b"") + len(value or b"") + _BATCH_OVERHEAD_MAX
+    for name, content in headers:
+        size += 4 * len(name) + len(content or b"") + 10
+    limit = min(config.max_request_size, config.buffer_memory)
+    if size > limit:
+        name = "max_request_size" if limit == config.max_request_size else "buffer_memory"
+        raise MessageSizeTooLargeError(f"the record has about {size} bytes, but {name} allows {limit}")
 
 
 def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:
