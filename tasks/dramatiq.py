@@ -2,22 +2,38 @@
 
 from __future__ import annotations
 
+import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, Final, NoReturn
+from queue import PriorityQueue
+from typing import Any, Final, NamedTuple, NoReturn
 
 import dramatiq
+from dramatiq.common import iter_queue
 
 from ..client import Job, KafkaError, ShareConsumer
 from ..proto.delays import SUFFIXES
-from ..proto.errors import InvalidTopicError
-from ..proto.refusals import REFUSED_RESOURCE
+from ..proto.errors import BrokerNotAvailableError
 from .connection import Connection
+
+logger = logging.getLogger(__name__)
 
 _CALLBACKS: Final = ("on_success", "on_failure", "on_retry_exhausted")
 """The options of a message that name further actors."""
+_RESEND_PAUSE_S: Final = 0.25
+_SHUTDOWN_GRACE_S: Final = 10.0
+"""How long a stopping worker still tries to send what follows a message. Giving up makes the actor run again."""
+
+
+class _Unsent(NamedTuple):
+    """A retry, a callback or a next step that the middleware could not send."""
+
+    message: dramatiq.Message[Any]
+    delay: int | None
+    error: Exception
 
 
 class KlammBroker(dramatiq.Broker):
@@ -25,8 +41,8 @@ class KlammBroker(dramatiq.Broker):
 
     :param middleware: all middleware. Default: Dramatiq's
     :param strict_queues: reject messages that would run an actor of another queue, also as a callback or a next step
-    :param arguments: `CommonArguments`, a `prefix` for the names of topics and groups, and `queue_options`, which are
-        keywords for `Admin.ensure_queue`
+    :param arguments: those of `Connection`: `prefix`, `queue_options`, `send_timeout_ms`, and the arguments of the
+        producer and the share consumer
     """
 
     def __init__(self, *, middleware: list[Any] | None = None, strict_queues: bool = False, **arguments: Any) -> None:
@@ -34,6 +50,7 @@ class KlammBroker(dramatiq.Broker):
         self._connection = Connection(**arguments)
         self._strict_queues = strict_queues
         self._thread = threading.local()
+        self._give_up_at_s = math.inf  # set while the worker stops; a process has only one
 
     def declare_queue(self, queue_name: str) -> None:
         """Checks the name. Actors call this at import, perhaps before a fork, so it must not connect."""
@@ -49,27 +66,66 @@ class KlammBroker(dramatiq.Broker):
         :raises ConnectionFailed: it may not be stored
         """
         self.emit_before("enqueue", message, delay)
-        delay_s = delay / 1000 if delay and delay > 0 else None
+        unsent: list[_Unsent] | None = getattr(self._thread, "unsent", None)
         try:
-            self._connection.send(message.queue_name, message.encode(), delay=delay_s)
-        except KafkaError as error:
-            self._thread.unsent = error
+            self._send(message, delay)
+        except Exception as error:  # noqa: BLE001 - it is raised again; encoding can fail in any way
+            if unsent is not None:
+                unsent.append(_Unsent(message, delay, error))
+                if _is_temporary(error):
+                    return message  # the middleware may have more to send
             _raise(error)
-        self.emit_after("enqueue", message, delay)
         return message
 
-    def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
-        """Calls the middleware, and notes on a processed message whether the middleware has failed to send something.
+    def _send(self, message: dramatiq.Message[Any], delay: int | None) -> None:
+        delay_s = delay / 1000 if delay and delay > 0 else None
+        self._connection.send(message.queue_name, message.encode(), delay=delay_s)
+        self.emit_after("enqueue", message, delay)
 
-        If a retry or a pipeline's next step cannot be sent, Dramatiq would only log that and drop the message.
+    def _resend(self, message: _Message, unsent: _Unsent) -> Exception | None:
+        """Tries again while that can help and the job is held. Returns the last error, or None if it is sent."""
+        error = unsent.error
+        if _is_temporary(error):
+            logger.warning("follow_up_not_sent message=%s error=%s: trying again", message.message_id, error)
+        while _is_temporary(error) and not message.is_lost and time.monotonic() < self._give_up_at_s:
+            time.sleep(_RESEND_PAUSE_S)
+            try:
+                self._send(unsent.message, unsent.delay)
+            except KafkaError as next_error:
+                error = next_error
+            else:
+                return None
+        logger.error("follow_up_failed message=%s error=%s", message.message_id, error)
+        return error
+
+    def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
+        """Calls the middleware, and hands a stopping worker's waiting messages to the other workers.
+
+        Dramatiq would keep them, and even take more, until its longest running actor has finished.
+        """
+        if signal == "worker_boot":
+            self._give_up_at_s = math.inf
+        elif signal == "worker_shutdown":
+            self._give_up_at_s = time.monotonic() + _SHUTDOWN_GRACE_S
+            _stop_consuming(args[0])
+        elif signal == "consumer_thread_shutdown":  # this thread adds no more messages to the work queue
+            _give_back_waiting(args[0].work_queue)
+        super().emit_before(signal, *args, **kwargs)
+
+    def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
+        """Calls the middleware, and notes on a processed message what the middleware has failed to send.
+
+        Dramatiq would only log that and drop the message. The consumer tries again before it settles the job. Waiting
+        here would count against the actor's time limit, which would then fail an actor that has succeeded.
         """
         if signal != "process_message":
             super().emit_after(signal, *args, **kwargs)
             return
-        message = args[0]
-        self._thread.unsent = None
-        super().emit_after(signal, *args, **kwargs)
-        message.unsent = self._thread.unsent
+        self._thread.unsent = args[0].unsent = []
+        try:
+            super().emit_after(signal, *args, **kwargs)
+        finally:
+            self._thread.unsent = None
 
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
         """Joins the queue's group. At most `prefetch` messages are without an outcome at a time."""
@@ -77,7 +133,7 @@ class KlammBroker(dramatiq.Broker):
             jobs = self._connection.consumer(queue_name, concurrency=prefetch)
         except KafkaError as error:
             _raise(error)
-        return _Consumer(jobs, queue_name, timeout, self._may_run)
+        return _Consumer(jobs, queue_name, timeout, self._may_run, self._resend)
 
     def _may_run(self, message: dramatiq.Message[Any]) -> bool:
         """Returns False if queues are strict, and the message leads out of its queue.
@@ -138,8 +194,7 @@ class _Message(dramatiq.MessageProxy):
         super().__init__(message)
         self._job = job
         self._held = held
-        self.unsent: KafkaError | None = None
-        """Why a retry or a further message could not be sent, if that has happened."""
+        self.unsent: list[_Unsent] = []
         self.error: BaseException | None = None
         held.add(job)
 
@@ -152,6 +207,11 @@ class _Message(dramatiq.MessageProxy):
         super().clear_exception()
         self.error = None
 
+    @property
+    def is_lost(self) -> bool:
+        """True if another worker may get the job."""
+        return self._job.is_lost
+
     def let_go(self) -> Job:
         """Removes the job from those that its consumer holds, and returns it so that it can get its outcome."""
         self._held.discard(self._job)
@@ -160,12 +220,18 @@ class _Message(dramatiq.MessageProxy):
 
 class _Consumer(dramatiq.Consumer):
     def __init__(
-        self, jobs: ShareConsumer, queue_name: str, timeout_ms: int, may_run: Callable[[dramatiq.Message[Any]], bool]
+        self,
+        jobs: ShareConsumer,
+        queue_name: str,
+        timeout_ms: int,
+        may_run: Callable[[dramatiq.Message[Any]], bool],
+        resend: Callable[[_Message, _Unsent], Exception | None],
     ) -> None:
         self._jobs: ShareConsumer | None = jobs
         self._queue_name = queue_name
         self._timeout_ms = timeout_ms
         self._may_run = may_run
+        self._resend = resend
         self._held: set[Job] = set()
 
     def __next__(self) -> _Message | None:
@@ -187,21 +253,29 @@ class _Consumer(dramatiq.Consumer):
         return _Message(message, job, self._held)
 
     def ack(self, message: Any) -> None:
-        job = message.let_go()
-        error = message.unsent
-        if error is None:
-            job.accept()
-            return
-        reason = f"a retry or a further message could not be sent: {error}"
-        if error.error_code in REFUSED_RESOURCE or isinstance(error, InvalidTopicError):
-            # Only an operator can grant a right or set up delays. Until then, the actor would run beyond max_retries.
-            job.reject(reason)
-        else:
-            job.release(reason)
+        self._settle(message, None)
 
     def nack(self, message: Any) -> None:
         error = message.error
-        message.let_go().reject("failed by a middleware" if error is None else f"{type(error).__name__}: {error}")
+        self._settle(message, "failed by a middleware" if error is None else f"{type(error).__name__}: {error}")
+
+    def _settle(self, message: _Message, failure: str | None) -> None:
+        """Sends what the middleware could not, and then gives the job its outcome."""
+        errors = [error for unsent in message.unsent if (error := self._resend(message, unsent)) is not None]
+        reasons = [] if failure is None else [failure]
+        reasons += [f"a retry or a further message could not be sent: {error}" for error in errors]
+        job = message.let_go()
+        if not reasons:
+            job.accept()
+        elif errors and all(map(_is_temporary, errors)):
+            job.release("; ".join(reasons))  # only another run can still produce the missing message
+        else:
+            job.reject("; ".join(reasons))
+
+    def stop_taking(self) -> None:
+        """Takes no more jobs. Those that are held keep their locks."""
+        if (jobs := self._jobs) is not None:
+            jobs.stop_taking()
 
     def requeue(self, messages: Iterable[Any]) -> None:
         for message in messages:
@@ -221,7 +295,25 @@ class _Consumer(dramatiq.Consumer):
                 jobs.flush()
 
 
-def _raise(error: KafkaError) -> NoReturn:
-    if error.retriable:
+def _stop_consuming(worker: dramatiq.Worker) -> None:
+    for thread in list(worker.consumers.values()):
+        thread.stop()
+        if isinstance(thread.consumer, _Consumer):
+            thread.consumer.stop_taking()
+
+
+def _give_back_waiting(work_queue: PriorityQueue[Any]) -> None:
+    for item in iter_queue(work_queue):  # type: ignore[no-untyped-call]
+        item.message.let_go().give_back()
+        work_queue.task_done()
+
+
+def _is_temporary(error: Exception) -> bool:
+    # Kafka does not count the error of a stopping broker as retriable, but another broker will take over.
+    return isinstance(error, KafkaError) and (error.retriable or isinstance(error, BrokerNotAvailableError))
+
+
+def _raise(error: Exception) -> NoReturn:
+    if _is_temporary(error):
         raise dramatiq.ConnectionFailed(error) from error  # type: ignore[no-untyped-call]
     raise error

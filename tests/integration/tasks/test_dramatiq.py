@@ -20,7 +20,9 @@ from harness.free_ports import free_range
 from harness.sample_project import write_files
 from harness.samples import run_python, sample
 from harness.waiting import wait_for
-from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError
+from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError, ShareConsumer
+from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError
+from klamm.tasks.connection import Connection
 from klamm.tasks.dramatiq import KlammBroker
 from klamm.testing import Kit
 
@@ -101,7 +103,7 @@ def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker
     assert reasons == ["ActorNotFound", "ValueError", "not a message of Dramatiq"]
 
 
-def test_a_message_whose_retry_cannot_be_sent_is_not_dropped(klamm: Kit, worker: dramatiq.Worker) -> None:
+def test_a_message_whose_retry_is_too_large_becomes_a_dead_letter(klamm: Kit, worker: dramatiq.Worker) -> None:
     queue = klamm.queue("default", attempts=2)
 
     @dramatiq.actor
@@ -111,7 +113,106 @@ def test_a_message_whose_retry_cannot_be_sent_is_not_dropped(klamm: Kit, worker:
     fail.send()
     queue.wait_drained()
     [letter] = queue.dead_letters()
-    assert letter.delivery_count == 2 and "could not be sent" in letter.reason
+    assert letter.delivery_count == 1 and "could not be sent" in letter.reason
+
+
+@pytest.mark.parametrize("result", ["x" * 2_000_000, object()], ids=["too large", "not JSON"])
+def test_a_result_that_cannot_be_sent_does_not_repeat_the_actor(
+    klamm: Kit, worker: dramatiq.Worker, result: object
+) -> None:
+    queue = klamm.queue("default", attempts=2)
+    charge = dramatiq.actor(lambda: result, actor_name="charge")
+    (charge.message() | dramatiq.actor(print).message()).run()
+    queue.wait_drained()
+    [letter] = queue.dead_letters()
+    assert letter.delivery_count == 1 and "could not be sent" in letter.reason
+
+
+@pytest.mark.parametrize("step", ["pipeline", "on_success", "on_failure", "retry"])
+def test_a_step_that_fails_for_a_while_is_repeated_without_the_actor(
+    klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    queue = klamm.queue("default")
+    runs: list[str] = []
+    outage: list[Exception] = []
+    send = Connection.send
+
+    def send_after_the_outage(*args: Any, **kwargs: Any) -> None:
+        if outage:
+            raise outage.pop()
+        send(*args, **kwargs)
+
+    @dramatiq.actor(max_retries=int(step == "retry"), min_backoff=1, max_backoff=1)
+    def charge() -> None:
+        if runs:
+            runs.append("retry")
+            return
+        runs.append("charge")
+        outage.extend([KafkaTimeoutError(), NodeNotReadyError()])
+        if step in ("on_failure", "retry"):
+            raise ValueError("no money")
+
+    monkeypatch.setattr(Connection, "send", send_after_the_outage)
+    follow = dramatiq.actor(lambda *_: runs.append(step), actor_name="follow")
+    options: dict[str, Any] = {
+        "pipeline": {"pipe_target": follow.message().asdict()},
+        "on_success": {"on_success": follow},
+        "on_failure": {"on_failure": follow},
+        "retry": {},
+    }
+    charge.send_with_options(**options[step])
+    broker.join("default", timeout=60_000)
+    assert runs == ["charge", step]
+    assert len(klamm.topic("default").records()) == 2
+    assert len(queue.dead_letters()) == (step == "on_failure")
+
+
+def test_a_stopping_worker_releases_a_job_whose_next_step_it_cannot_send(
+    klamm: Kit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("klamm.tasks.dramatiq._SHUTDOWN_GRACE_S", 0)
+    queue = klamm.queue("default")
+    klamm.queue("archive")
+    fault = klamm.on("Produce", topic="archive", times=None).error("NOT_ENOUGH_REPLICAS")
+    broker = KlammBroker(send_timeout_ms=200)
+    charge = dramatiq.actor(lambda: None, actor_name="charge", broker=broker)
+    archive = dramatiq.actor(print, queue_name="archive", broker=broker)
+    klamm.topic("default").seed([charge.message_with_options(pipe_target=archive.message().asdict()).encode()])
+    worker = dramatiq.Worker(broker, queues={"default"}, worker_threads=1, worker_timeout=50)
+    worker.start()
+    try:
+        fault.wait()
+    finally:
+        worker.stop(timeout=30_000)
+    assert not any(thread.is_alive() for thread in worker.workers)
+    assert queue.progress()["default", 0].waiting == 1 and not queue.dead_letters()
+
+
+def test_a_stopping_worker_gives_back_what_it_has_not_begun(klamm: Kit, broker: KlammBroker) -> None:
+    queue = klamm.queue("default")
+    has_begun = threading.Event()
+    may_finish = threading.Event()
+
+    @dramatiq.actor
+    def work(name: str) -> None:
+        has_begun.set()
+        may_finish.wait()
+
+    send_work(broker, 4)
+    worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)
+    worker.start()
+    stopping = threading.Thread(target=worker.stop)
+    try:
+        klamm.wait_until(lambda: has_begun.is_set() and worker.work_queue.qsize() == 1)
+        stopping.start()
+        with ShareConsumer("default", group_id="default", consumer_timeout_ms=30_000) as other:
+            for _ in range(3):
+                with next(other) as job:
+                    assert job.delivery_count == 1
+    finally:
+        may_finish.set()
+    stopping.join()
+    queue.wait_drained()
 
 
 def test_strict_queues_reject_what_leads_to_another_queue(klamm: Kit) -> None:
