@@ -17,6 +17,8 @@ from .record_runs import Status
 
 _WEIGHTS: Final = (1.0, 1 / 32, 1 / 128)
 """For the last attempt, and for the two before it."""
+_FIRST_CRASH_WEIGHT_MAX: Final = 1 / 128
+"""A first crash is rarely a record's fault. With more weight, records would wait beside a member's idle threads."""
 
 
 def weight_of(delivery_count: int, limit: int) -> float:
@@ -25,12 +27,16 @@ def weight_of(delivery_count: int, limit: int) -> float:
     return _WEIGHTS[later_attempts] if delivery_count and later_attempts < len(_WEIGHTS) else 0.0
 
 
-def weight_after_crash(weight: float, held: int) -> float:
+def weight_after_crash(status: Status, held: int) -> float:
     """Makes batches at most half as large as what the member held, and a quarter of the record's previous limit.
 
-    `held` is 0 if the member has released the record, and so has not crashed.
+    After a first crash, up to 128 records stay together. `held` is 0 if the member has released the record, and so has
+    not crashed.
     """
-    return min(max(4 / (1 << held.bit_length()), 4 * weight), 1.0) if held else 0.0
+    if not held:
+        return 0.0
+    weight = max(4 / (1 << held.bit_length()), 4 * status.weight)
+    return min(weight, 1.0 if status.is_suspect else _FIRST_CRASH_WEIGHT_MAX)
 
 
 def load_of(held: Status, limit: int) -> float:

@@ -354,7 +354,7 @@ class SharePartition:
             return
         is_first_crash = crashed_with > 0 and not run.status.is_suspect  # which is rarely the record's fault
         pause_ms = 0 if is_first_crash else backoff_ms(rules, run.first_offset, count)
-        weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status.weight, crashed_with))
+        weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status, crashed_with))
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, crashed_with > 0, self.sequence + 1, weight=weight)
         # A suspect stays, because its copy would have no weight.
         self._change(run, status._replace(is_postponed=not crashed_with and self._needs_ladder(pause_ms)))

@@ -440,11 +440,13 @@ async def test_a_group_may_forbid_renewals(it: ShareLeader) -> None:
 @with_share_leader()
 async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_accepted_the_first(it: ShareLeader) -> None:
     both = it.partition(0), it.partition(1)
-    crashed, member = it.member("a", *both), it.member("b", *both)
+    member = it.member("b", *both)
     for number in (0, 1):
         await it.fill(1, number)
-    await take(crashed, min_bytes=100)
-    crashed.close()
+    for name in ("first to crash", "second to crash"):
+        crashed = it.member(name, *both)
+        assert len(await take(crashed, min_bytes=100)) == 2
+        crashed.close()
     (first,) = await take(member)
     waiting = take(member)
     await waits(waiting)
@@ -453,18 +455,17 @@ async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_acce
 
 
 @with_share_leader()
-async def test_a_crash_halves_what_the_member_held_in_all_partitions_even_if_it_was_the_only_one(
+async def test_a_second_crash_halves_what_the_member_held_in_all_partitions_even_if_it_was_the_only_one(
     it: ShareLeader,
 ) -> None:
     both = it.partition(0), it.partition(1)
-    crashed = it.member("a", *both)
     for number in (0, 1):
         await it.fill(8, number)
-    assert len(await ranges(take(crashed, min_bytes=200))) == 2
-    crashed.close()
-    await soon(lambda: len(it.store.snapshots) == 2)
-    await waits()
-    assert await ranges(take(it.member("b", *both))) == [(0, 7, 2)]
+    for count in (1, 2):
+        crashed = it.member(f"crash {count}", *both)
+        assert await ranges(take(crashed, min_bytes=200)) == [(0, 7, count)] * 2
+        crashed.close()
+    assert await ranges(take(it.member("b", *both), min_bytes=200)) == [(0, 7, 3)]
 
 
 @pytest.mark.slow

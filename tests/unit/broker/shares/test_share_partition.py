@@ -266,13 +266,28 @@ def test_a_record_that_crashes_its_member_takes_no_good_one_along(limit: int, re
     assert queue.store()[:2] == (50, ((50, 50, RecordState.ARCHIVING, limit), (51, 499, RecordState.ARCHIVED, 0)))
 
 
+@pytest.mark.parametrize("held", [2, 3, 4, 16, 128])
+@pytest.mark.parametrize("expires", [False, True])
+def test_after_a_first_crash_one_member_can_work_on_all_the_records_at_once(held: int, expires: bool) -> None:
+    queue = Queue(((0, held - 1),))
+    queue.take()
+    queue.wait(LOCK_MS) if expires else queue.crash()
+    for offset in range(held):
+        assert queue.take("b", 1, is_strict=True) == [(offset, offset, 2)]
+    queue.crash("b")
+    [(first, last, _)] = queue.take("c")
+    assert last - first + 1 <= held // 2
+
+
 def test_suspects_share_their_room_with_those_of_other_partitions_and_join_no_new_records() -> None:
     queue = Queue(((0, 9),))
     queue.take()
+    queue.crash()
+    queue.take()
     queue.machine.release("a", 0, crashed_with=16)
     assert queue.take(is_weighted=False) == queue.take(load=1.0) == []
-    assert queue.take(load=0.5, is_weighted=True) == [(0, 3, 2)]
-    assert (queue.take(), queue.take(), queue.machine.holding("a")) == ([(4, 7, 2)], [], (8, 1.0))
+    assert queue.take(load=0.5, is_weighted=True) == [(0, 3, 3)]
+    assert (queue.take(), queue.take(), queue.machine.holding("a")) == ([(4, 7, 3)], [], (8, 1.0))
 
 
 def test_s6_a_last_attempt_waits_for_a_member_with_no_records_but_only_for_half_a_lock() -> None:

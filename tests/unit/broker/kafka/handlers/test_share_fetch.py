@@ -188,7 +188,7 @@ async def test_a_closed_connection_releases_at_once_even_while_its_fetch_waits(i
 
 
 @with_share_leader()
-async def test_records_come_back_together_after_an_orderly_close_and_halved_after_a_crash(it: ShareLeader) -> None:
+async def test_records_come_back_together_after_an_orderly_close_and_halved_after_two_crashes(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served, "b") as other:
         assert acquired(await other.fetch(max_wait=timedelta(0))) == []
         await it.fill(3)
@@ -197,9 +197,10 @@ async def test_records_come_back_together_after_an_orderly_close_and_halved_afte
             await member.acknowledge(share_session_epoch=-1)
         assert acquired(await other.fetch()) == [(0, 2, 2)]
         await it.fill(3)
-        async with member_of(it, served, "c") as member:
-            await member.fetch()
-        assert acquired(await other.fetch((0, 2, (1,)))) == [(3, 3, 2)]
+        for count in (1, 2):
+            async with member_of(it, served, f"crash {count}") as member:
+                assert acquired(await member.fetch()) == [(3, 5, count)]
+        assert acquired(await other.fetch((0, 2, (1,)))) == [(3, 3, 3)]
 
 
 @with_share_leader()
