@@ -1,6 +1,6 @@
 """One call of TakeJobs. The broker is a member of the share group on behalf of its client.
 
-The member takes jobs from every partition of its topics, whatever the coordinator has assigned to it. An assignment
+The member takes jobs from every partition of its topics, and the coordinator reserves none for it. An assignment
 spares a Kafka client connections, but would leave a worker idle while another partition has jobs. And each change of it
 would end the locks of jobs that are being worked on.
 """

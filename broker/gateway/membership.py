@@ -16,7 +16,7 @@ from ...proto.errors import (
 from ...proto.forwarding_pb2 import ForwardedHeartbeat, ForwardedRequest, ForwardedResponse
 from ..groups.coordinator import GroupCoordinator
 from ..groups.modern.membership import JOIN_EPOCH, LEAVE_EPOCH
-from ..groups.share_request import ShareHeartbeatRequest
+from ..groups.share_request import GATEWAY_RACK, ShareHeartbeatRequest
 from ..peers.links import Link, Links, ask
 from ..peers.routing import Backoff, Retries
 from ..peers.service import Held
@@ -164,6 +164,7 @@ def _request_of(asked: ForwardedHeartbeat, epoch: int, user: str = "") -> ShareH
         member_id=asked.member_id,
         member_epoch=epoch,
         subscribed_topic_names=tuple(asked.topics) if epoch == JOIN_EPOCH else None,
+        rack_id=GATEWAY_RACK,
         client_id=asked.client_id,
         client_host=asked.client_host,
         user=user,

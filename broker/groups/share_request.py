@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Final
 
 from ...proto.errors import ErrorCode
 from .group_request import GroupState, Partitions
+
+GATEWAY_RACK: Final = "klamm-gateway"
+"""The rack of the gateway's members, which read all partitions of their topics. Share groups have no other use for
+racks, and Kafka's record of a member stores one, so the next coordinator recognizes these members too.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,11 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import confluent_kafka
 import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import KAFKA_SERVERS, sample
@@ -131,6 +133,31 @@ def test_threads_of_two_consumers_share_the_jobs_and_each_is_done_once(klamm: Ki
         wait_for(lambda: not admin.describe_share_groups(["mailers"])["mailers"].members)  # before they are closed
         assert sorted(done) == list(range(1000))
         assert [each.lag for each in admin.list_share_group_offsets("mailers").values()] == [0, 0, 0]
+
+
+def test_a_stopping_worker_keeps_only_the_job_that_it_has_begun(klamm: Kit) -> None:
+    mails = klamm.topic("mails")
+    with worker(concurrency=4) as stopping, worker() as other:
+        mails.seed(map(str, range(4)))
+        with next_job(stopping):  # it has asked for one job for each of its free slots
+            stopping.stop_taking()
+            for _ in range(3):
+                with next_job(other) as job:
+                    assert job.delivery_count == 1
+
+
+def test_no_partition_is_reserved_for_a_worker_of_the_sdk(klamm: Kit) -> None:
+    klamm.topic("mails", 2)
+    settings = {"bootstrap.servers": klamm.bootstrap_servers, "group.id": "mailers", "client.id": "kafka"}
+    with Admin() as admin, worker(), confluent_kafka.ShareConsumer(settings) as kafka_worker:
+        kafka_worker.subscribe(["mails"])
+
+        def assignment() -> Collection[object]:
+            kafka_worker.poll(0.05)
+            members = admin.describe_share_groups(["mailers"])["mailers"].members
+            return next((member.assignment for member in members if member.client_id == "kafka"), ())
+
+        assert len(wait_for(assignment)) == 2
 
 
 def test_a_worker_reports_the_job_that_it_lost_with_its_broker_and_goes_on_at_another(klamm: Kit) -> None:

@@ -38,6 +38,12 @@ def assign(
     return dict(assigned)
 
 
+def all_partitions(names: Iterable[str], topics: TopicsView) -> Partitions:
+    """Returns every partition of those topics that exist."""
+    existing = filter(None, map(topics.topic, names))
+    return {topic.topic_id: tuple(range(topic.partition_count)) for topic in existing if topic.partition_count}
+
+
 def _assign_topic(
     partitions: range, held: Mapping[str, Sequence[int]], surplus: Counter[str]
 ) -> Mapping[str, Sequence[int]]:

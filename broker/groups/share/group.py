@@ -32,8 +32,14 @@ from ..modern.membership import JOIN_EPOCH, LEAVE_EPOCH, Refused
 from ..modern.pending_appends import PendingAppends
 from ..modern.topics_view import TopicsView
 from ..share_config import SIMPLE_ASSIGNOR
-from ..share_request import DescribedShareGroup, DescribedShareMember, ShareHeartbeatRequest, ShareHeartbeatResult
-from .assignor import assign
+from ..share_request import (
+    GATEWAY_RACK,
+    DescribedShareGroup,
+    DescribedShareMember,
+    ShareHeartbeatRequest,
+    ShareHeartbeatResult,
+)
+from .assignor import all_partitions, assign
 from .heartbeat_check import check_member
 from .records import ASSIGNMENT, GROUP, MEMBER, Assignment, ShareGroupState, ShareRecord, Subscription, encoded
 from .stored_partitions import StoredPartitions
@@ -177,10 +183,7 @@ class ShareGroup:
         resubscribes = known is not None and known.topic_names != subscription.topic_names
         target = None
         if resubscribes or ((known is None or self._is_target_stale) and self._may_assign(now_ms)):
-            subscriptions = state.subscriptions | {member_id: subscription}
-            target = assign(
-                {key: subscribed.topic_names for key, subscribed in subscriptions.items()}, self._topics, self._target
-            )
+            target = self._assign(state.subscriptions | {member_id: subscription})
         epoch = state.epoch
         if known is None or resubscribes or target not in (None, self._target):
             epoch = self._next_epoch()
@@ -191,6 +194,20 @@ class ShareGroup:
             assignment = Assignment(epoch, previous_epoch, (target or self._target).get(member_id, {}))
             records.append(ShareRecord(ASSIGNMENT, self.group_id, member_id, assignment))
         return _Change(records, now_ms, target), assignment
+
+    def _assign(self, subscriptions: Mapping[str, Subscription]) -> dict[str, Partitions]:
+        """Spreads the partitions over the Kafka clients alone, and gives each of the gateway's members all of them.
+
+        Those read every partition in turn, so one that was reserved for them would get only a fraction of their work.
+        """
+        kafka_clients: dict[str, tuple[str, ...]] = {}
+        target: dict[str, Partitions] = {}
+        for member_id, subscription in subscriptions.items():
+            if subscription.rack_id == GATEWAY_RACK:
+                target[member_id] = all_partitions(subscription.topic_names, self._topics)
+            else:
+                kafka_clients[member_id] = subscription.topic_names
+        return target | assign(kafka_clients, self._topics, self._target)
 
     def _next_epoch(self) -> int:
         return max(self._state.epoch, self._topics.epoch_floor()) + 1

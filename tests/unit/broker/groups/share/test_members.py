@@ -15,7 +15,12 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState, GroupType
 from klamm.broker.groups.share_config import ShareGroupConfig
-from klamm.broker.groups.share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHeartbeatResult
+from klamm.broker.groups.share_request import (
+    GATEWAY_RACK,
+    DescribedShareGroup,
+    ShareHeartbeatRequest,
+    ShareHeartbeatResult,
+)
 from klamm.proto.errors import ErrorCode
 
 NONE, NOT_FOUND = ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND
@@ -65,6 +70,17 @@ def test_every_join_has_partitions_and_heartbeats_slow_down_afterwards() -> None
         assert [(each.member_id, *each.assignment.values()) for each in (await world.described()).members] == [
             ("a", (0, 1))
         ]
+
+    run(scenario)
+
+
+def test_no_partition_is_reserved_for_a_member_of_the_gateway_even_after_a_failover() -> None:
+    async def scenario(world: World) -> None:
+        join = ShareHeartbeatRequest("g", "sdk", 0, ("t",), rack_id=GATEWAY_RACK)
+        assert numbers(await world.coordinator.share_heartbeat(join)) == [0, 1]
+        await world.failover()
+        assert numbers(await world.beat("a")) == [0, 1]
+        assert numbers(await world.beat("b")) == [1]
 
     run(scenario)
 
