@@ -89,6 +89,7 @@ nav:
           - use/queues.md
           - use/delays.md
           - use/django.md
+          - use/celery.md
           - use/dramatiq.md
           - use/grpc.md
       - Test a program:

@@ -1,21 +1,30 @@
-"""The backend, and the JSON in which it sends a task."""
+"""The backend: it checks a task, stores it if results are kept, and sends it after the commit."""
 
-import functools
-import json
-import sys
 import uuid
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
-from importlib import import_module
-from typing import Any, Final
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
 
 from django.apps import apps
-from django.conf import settings
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections
 from django.tasks import Task, TaskResult, TaskResultStatus, signals
 from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
-from django.utils.module_loading import autodiscover_modules
 
+from ...client import KafkaConfigurationError
 from ..connection import Connection
+from .commits import after_commit
+from .message import Message, find_task
+from .schedule import Entry
+
+if TYPE_CHECKING:
+    from .results.models import StoredResult
+
+RESULTS_APP: Final = "klamm.tasks.django.results"
 
 # Django creates a backend for each thread and each async request. Those with the same options share a connection.
 _connections: Final[dict[str, Connection]] = {}
@@ -24,7 +33,11 @@ _connections: Final[dict[str, Connection]] = {}
 class KlammBackend(BaseTaskBackend):
     """Keeps each queue of Django in a queue of Klamm.
 
-    Its `OPTIONS` are the arguments of `Connection`, and `strict_queues` (see `may_run`).
+    Its `OPTIONS` are the arguments of `Connection`, and these:
+
+    * `database`: the alias of the database whose commit a task waits for, or None. Default: "default"
+    * `schedule`: the recurring tasks
+    * `strict_queues`: see `may_run`
     """
 
     supports_defer = True
@@ -33,123 +46,165 @@ class KlammBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         arguments = dict(self.options)
+        self._database = arguments.pop("database", DEFAULT_DB_ALIAS)
+        self._schedule = arguments.pop("schedule", {})
         self._strict_queues = arguments.pop("strict_queues", False)
-        self.connection = _connections.setdefault(repr(arguments), Connection(**arguments))
+        self._connection_arguments = arguments
+
+    @cached_property
+    def connection(self) -> Connection:
+        """The queues. It raises `KafkaConfigurationError` for an unknown option, which `check` reports first."""
+        return _connections.setdefault(repr(self._connection_arguments), Connection(**self._connection_arguments))
 
     @property
     def supports_get_result(self) -> bool:
         """True if the app for results is installed."""
-        return bool(apps.is_installed("klamm.tasks.django.results"))
+        return bool(apps.is_installed(RESULTS_APP))
+
+    @property
+    def results(self) -> "type[StoredResult] | None":
+        """The model of the results, which can be imported only if their app is installed."""
+        return apps.get_model("klamm_results.StoredResult") if self.supports_get_result else None
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Sends a task, and waits until the brokers have stored it.
+        """Sends a task, and waits until the brokers have stored it. In a transaction, it is sent after the commit.
+
+        With the app for results, the task is stored in the caller's transaction, and a worker sends it if this fails.
+
+        :raises KafkaError: the task is too large or too far in the future. Without that app, also if it may not be
+            stored; in a transaction, the commit raises that error
+        """
+        self.validate_task(task)
+        result = self._new_result(task, Message(task.module_path, args, kwargs, _new_id(), timezone.now(), None))
+        message = Message.of(result)._replace(send_id=_new_id())
+        self.connection.check(task.queue_name, message.encode().encode(), at=_due_at(message))
+
+        results = self.results
+        if results is None:
+            after_commit(self._database, partial(self._send_and_announce, result, message))
+        elif results.database() == self._database:
+            self._store_and_send(results, result)
+        else:
+            after_commit(self._database, partial(self._store_and_send, results, result))
+        return result
+
+    def enqueue_tick(self, entry: Entry, tick: datetime) -> None:
+        """Enqueues a recurring task, unless some worker has done so for this tick."""
+        assert self.results is not None, "a schedule needs them"
+        message = Message(entry.task.module_path, entry.args, entry.kwargs, entry.result_id(tick), timezone.now(), None)
+        result = self._new_result(entry.task, message)
+        if (row := self.results.add_if_new(result)) is not None:
+            self._send_row_and_announce(row, result)
+
+    def send(self, queue: str, message: Message) -> None:
+        """Sends a message, and waits until the brokers have stored it.
 
         :raises KafkaError: it may or may not be stored
         """
-        self.validate_task(task)
-        now = timezone.now()
-        result = self._new_result(task, str(uuid.uuid4()), args, kwargs, now)
-        self.store(result)  # before the send, so that it cannot overwrite what a worker has stored
-        due_at = None
-        if task.run_after and task.run_after.timestamp() > now.timestamp():
-            due_at = task.run_after.astimezone(UTC)
-        self.connection.send(task.queue_name, encode(result).encode(), at=due_at)
-        signals.task_enqueued.send(type(self), task_result=result)
-        return result
+        self.connection.send(queue, message.encode().encode(), at=_due_at(message))
 
     def get_result(self, result_id: str) -> TaskResult:
         """Returns the stored result of a task.
 
         :raises TaskResultDoesNotExist: there is no such result, or it was pruned
         """
-        if not self.supports_get_result:
-            raise NotImplementedError('To store results, add "klamm.tasks.django.results" to INSTALLED_APPS.')
-        return apps.get_model("klamm_results.StoredResult").load(self, result_id)
+        if self.results is None:
+            raise NotImplementedError(f'To store results, add "{RESULTS_APP}" to INSTALLED_APPS.')
+        row = self.results.rows().filter(id=result_id).first()
+        if row is None:
+            raise TaskResultDoesNotExist(result_id)
+        result = self.result_of(row.details["queue"], row.message)
+        row.copy_to(result)
+        return result
 
-    def store(self, result: TaskResult) -> None:
-        """Writes a result to the database, if results are stored."""
-        if self.supports_get_result:
-            apps.get_model("klamm_results.StoredResult").store(result)
+    def retry(self, row: "StoredResult") -> bool:
+        """Enqueues a stored task again, with all its attempts. Returns False unless it has failed or was cancelled."""
+        if not row.reset():
+            return False
+        after_commit(row.database(), partial(row.try_to_send, self.send))
+        return True
 
-    def decode(self, queue: str, message: str | bytes) -> TaskResult:
-        """Returns a new result for the task that `encode` has written.
+    def result_of(self, queue: str, message: Message) -> TaskResult:
+        """Returns a new result for the task of a message.
 
-        :raises LookupError: the task is unknown. Other errors mean that it is malformed
+        :raises LookupError: the task is unknown
+        :raises InvalidTask: this backend cannot run it
         """
-        fields = json.loads(message)
-        match fields:
-            case {"id": str(key), "task": str(path), "args": list(args), "kwargs": dict(kwargs)} if len(key) <= 64:
-                run_after = parse_time(fields.get("run_after"))
-                enqueued_at = parse_time(fields.get("enqueued_at"))
-                task = _find_task(path).using(backend=self.alias, queue_name=queue, run_after=run_after, priority=0)
-                return self._new_result(task, key, args, kwargs, enqueued_at)
-        raise ValueError("it must be an object with id (up to 64 characters), task, args and kwargs")
+        task = find_task(message.task)
+        return self._new_result(
+            task.using(backend=self.alias, queue_name=queue, run_after=message.run_after, priority=0), message
+        )
 
     def may_run(self, task: Task) -> bool:
         """Returns False if queues are strict, and a decoded task is declared for another queue or backend."""
         if not self._strict_queues:
             return True
-        declared = _find_task(task.module_path)
+        declared = find_task(task.module_path)
         return bool(declared.queue_name == task.queue_name and declared.backend == self.alias)
 
-    def _new_result(self, task: Task, key: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
+    def schedule(self) -> list[Entry]:
+        """Returns the recurring tasks, and imports their modules.
+
+        :raises ImproperlyConfigured: names the first mistake
+        """
+        name = f"the schedule of TASKS[{self.alias!r}]"
+        if not isinstance(self._schedule, Mapping):
+            raise ImproperlyConfigured(f'{name} must be a dictionary, such as {{"mails.tasks.digest": "0 7 * * *"}}')
+        if self._schedule and self.results is None:
+            raise ImproperlyConfigured(f'{name} needs "{RESULTS_APP}" in INSTALLED_APPS, which notes each run')
+        return [Entry.parse(self.alias, name, value) for name, value in self._schedule.items()]
+
+    def check(self, **kwargs: Any) -> Iterator[checks.Error]:
+        """Yields the mistakes in `OPTIONS`, for Django's system checks."""
+        if self._database is not None and self._database not in list(connections):
+            message = f"the database of TASKS[{self.alias!r}] is {self._database!r}, which is not in DATABASES"
+            yield checks.Error(message, hint="Name one of its aliases, or None.", id="klamm.E001")
+        try:
+            self.schedule()
+        except ImproperlyConfigured as error:
+            yield checks.Error(str(error), id="klamm.E002")
+        try:
+            connection = self.connection
+            for queue in sorted(self.queues):
+                connection.topic(queue)
+        except KafkaConfigurationError as error:
+            yield checks.Error(f"TASKS[{self.alias!r}]: {error}", id="klamm.E003")
+
+    def _store_and_send(self, results: "type[StoredResult]", result: TaskResult) -> None:
+        row = results.add(result)
+        after_commit(results.database(), partial(self._send_row_and_announce, row, result))
+
+    def _send_row_and_announce(self, row: "StoredResult", result: TaskResult) -> None:
+        row.try_to_send(self.send)
+        signals.task_enqueued.send(type(self), task_result=result)
+
+    def _send_and_announce(self, result: TaskResult, message: Message) -> None:
+        self.send(result.task.queue_name, message)
+        signals.task_enqueued.send(type(self), task_result=result)
+
+    def _new_result(self, task: Task, message: Message) -> TaskResult:
         return TaskResult(
             task=task,
-            id=key,
-            args=args,
-            kwargs=kwargs,
+            id=message.id,
+            args=message.args,
+            kwargs=message.kwargs,
             backend=self.alias,
             status=TaskResultStatus.READY,
             errors=[],
             worker_ids=[],
-            enqueued_at=enqueued_at,
+            enqueued_at=message.enqueued_at,
             started_at=None,
             last_attempted_at=None,
             finished_at=None,
         )
 
 
-def encode(result: TaskResult) -> str:
-    """Returns the value of a task's record."""
-    fields = {
-        "task": result.task.module_path,
-        "args": result.args,
-        "kwargs": result.kwargs,
-        "id": result.id,
-        "enqueued_at": result.enqueued_at,
-        "run_after": result.task.run_after,
-    }
-    return json.dumps(fields, default=str)
+def _new_id() -> str:
+    return str(uuid.uuid4())
 
 
-def parse_time(text: str | None) -> datetime | None:
-    return None if text is None else datetime.fromisoformat(text)
-
-
-def update(result: TaskResult, **changes: Any) -> None:
-    """Changes a frozen result, as Django's own backends do."""
-    for name, value in changes.items():
-        object.__setattr__(result, name, value)
-
-
-@functools.cache
-def import_tasks() -> None:
-    """Imports the module `tasks` of each app, and the URLconf with its views."""
-    autodiscover_modules("tasks")
-    if getattr(settings, "ROOT_URLCONF", None):
-        import_module(settings.ROOT_URLCONF)
-
-
-def _find_task(path: str) -> Task:
-    """Returns the task with this path, among the modules that are already imported.
-
-    Whoever can write a record chooses the path. An import would run any module for them, and `getattr` or `isinstance`
-    could evaluate a lazy object, so this uses none of them.
-    """
-    import_tasks()
-    module_name, _, name = path.rpartition(".")
-    module = sys.modules.get(module_name)
-    task = vars(module).get(name) if module else None
-    if not issubclass(type(task), Task):
-        raise LookupError(f"unknown task {path!r}; define or import it in the tasks.py of an installed app")
-    return task
+def _due_at(message: Message) -> datetime | None:
+    """Returns when a task is due, or None if it is due now."""
+    if message.run_after is None or message.run_after.timestamp() <= timezone.now().timestamp():
+        return None
+    return message.run_after.astimezone(UTC)

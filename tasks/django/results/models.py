@@ -1,60 +1,262 @@
-"""The table of results."""
+"""The table of results, which is also the outbox of tasks that are not sent yet.
+
+    from                 to           when
+    -                    READY        a task is enqueued, in the caller's transaction
+    READY, FAILED        RUNNING      a worker begins an attempt; a failed task may return from the dead letters
+    RUNNING              SUCCESSFUL   the task has returned. This is final
+    RUNNING              READY        an attempt has failed or was postponed, and another one follows
+    READY, RUNNING       FAILED       no attempt follows
+    READY                CANCELLED    somebody cancels it. Django has no such status, so its result says FAILED
+    FAILED, CANCELLED    READY        somebody retries it
+
+Every change is one UPDATE whose condition names the state that it expects. That needs no lock and no transaction, so it
+works the same on every database.
+
+A task can be sent twice, because its sender can die before it has noted the send. Each send therefore has its own id.
+The first job that a worker begins claims the row with that id, and the job of any other send is dropped.
+"""
 
 import json
+import logging
+import uuid
+from collections.abc import Callable, Collection
 from dataclasses import asdict
-from datetime import timedelta
+from datetime import datetime, timedelta
+from typing import Any, Final, Self
 
-from django.db import models
+from django.db import Error as DatabaseError
+from django.db import connections, models, router
 from django.tasks import TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
-from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 
-from ..backend import KlammBackend, encode, parse_time, update
-from ..library_names import RETURN_VALUE
+from ....client import KafkaError, MessageSizeTooLargeError
+from ..errors import Cancelled, WorkerLost, task_error
+from ..library_names import RETURN_VALUE, set_return_value, update
+from ..message import ID_LENGTH_MAX, Message, parse_time
+from ..schedule import TICK_AGE_MAX, TICK_PREFIX
 
-_TIMES = ("started_at", "last_attempted_at", "finished_at")
+logger = logging.getLogger(__name__)
+
+SEND_TIME: Final = timedelta(seconds=5)
+"""How long a row is left to the process that is sending it."""
+SILENCE_MAX: Final = timedelta(minutes=1)
+"""A last attempt has failed if its worker has not confirmed it for this long."""
+
+_TIMES: Final = ("started_at", "last_attempted_at", "finished_at")
+
+Send = Callable[[str, Message], None]
+"""Sends a message to a queue, or raises a `KafkaError`."""
+
+
+class State(models.TextChoices):
+    """The status of a result, or that it was cancelled."""
+
+    READY = "READY"
+    RUNNING = "RUNNING"
+    SUCCESSFUL = "SUCCESSFUL"
+    FAILED = "FAILED"
+    CANCELLED = "CANCELLED"
 
 
 class StoredResult(models.Model):
     """The latest state of a task. Its JSON is text, because JSON columns refuse some values, such as NaN."""
 
-    id = models.CharField(primary_key=True, max_length=64)
+    id = models.CharField(primary_key=True, max_length=ID_LENGTH_MAX)
     used_at = models.DateTimeField(db_index=True)  # its last change, or its `run_after` if that is later
     data = models.TextField()
+    # Their defaults are in the database, so that processes of the previous release can insert rows during an upgrade.
+    state = models.CharField(max_length=10, choices=State, db_default=State.READY, db_index=True)
+    task = models.CharField(max_length=255, db_default="")
+    backend = models.CharField(max_length=255, db_default="default")
+    queue = models.CharField(max_length=255, db_default="")
+    send_id = models.CharField(max_length=ID_LENGTH_MAX, db_default="")  # of the job that has claimed it
+    send_at = models.DateTimeField(null=True, db_index=True)  # when a worker sends it; None once it is sent
+    fail_at = models.DateTimeField(null=True, db_index=True)  # when its last attempt counts as lost
+
+    class Meta:
+        verbose_name = "task"
+        default_permissions = ("change", "view")
+
+    def __str__(self) -> str:
+        return f"{self.task} {self.id}"
+
+    @property
+    def details(self) -> dict[str, Any]:
+        """The fields of the result, as JSON."""
+        return dict(json.loads(self.data))
+
+    @property
+    def message(self) -> Message:
+        """The task with its arguments."""
+        return Message.decode(self.details["message"])
 
     @classmethod
-    def store(cls, result: TaskResult) -> None:
-        """Writes a result, and replaces its earlier state."""
-        data = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
-        data["errors"] = [asdict(error) for error in result.errors]
-        data["queue"] = result.task.queue_name
-        data["message"] = encode(result)
-        now = timezone.now()
-        used_at = max(now, result.task.run_after or now)
-        cls(id=result.id, used_at=used_at, data=json.dumps(data, default=str)).save()
+    def database(cls) -> str:
+        """Returns the alias of the database with this table."""
+        return str(router.db_for_write(cls))
 
     @classmethod
-    def load(cls, backend: KlammBackend, result_id: str) -> TaskResult:
-        """Reads the latest state of a result.
+    def rows(cls) -> models.QuerySet:
+        """Returns all rows, and never from a replica, which may be behind."""
+        return cls.objects.using(cls.database())
 
-        :raises TaskResultDoesNotExist: there is no such result, or it was pruned
-        """
-        row = cls.objects.filter(id=result_id).first()
-        if row is None:
-            raise TaskResultDoesNotExist(result_id)
-        data = json.loads(row.data)
-        result = backend.decode(data.pop("queue"), data.pop("message"))
-        data["status"] = TaskResultStatus(data["status"])
-        data["errors"] = [TaskError(**fields) for fields in data["errors"]]
-        for name in _TIMES:
-            data[name] = parse_time(data[name])
-        update(result, **data)
-        return result
+    def copy_to(self, result: TaskResult) -> None:
+        """Gives a new result of this task the stored state."""
+        details = self.details
+        update(
+            result,
+            status=TaskResultStatus(details["status"]),
+            errors=[TaskError(**fields) for fields in details["errors"]],
+            worker_ids=details["worker_ids"],
+            **{name: parse_time(details[name]) for name in _TIMES},
+        )
+        set_return_value(result, details[RETURN_VALUE])
 
     @classmethod
     def prune(cls, days: float) -> int:
-        """Deletes the results that have not changed for this long since they were due, and returns their number."""
-        oldest_kept = timezone.now() - timedelta(days=days)
-        count, _ = cls.objects.filter(used_at__lt=oldest_kept).delete()
+        """Deletes the results that have not changed for this long since they were due, and returns their number.
+
+        It keeps tasks that are not sent yet, and the last hour's runs of recurring tasks, which would be made again.
+        """
+        now = timezone.now()
+        old = cls.rows().filter(used_at__lt=now - timedelta(days=days), send_at=None)
+        count, _ = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX).delete()
         return int(count)
+
+    # --- sending -----------------------------------------------------------------------------------------------------
+
+    @classmethod
+    def add(cls, result: TaskResult) -> Self:
+        """Stores a new task, which the caller should send after the commit."""
+        row: Self = cls.rows().create(id=result.id, send_at=timezone.now() + SEND_TIME, **_columns(result))
+        return row
+
+    @classmethod
+    def add_if_new(cls, result: TaskResult) -> Self | None:
+        """Stores a task like `add`, or returns None if its id is taken."""
+        defaults = {"send_at": timezone.now() + SEND_TIME, **_columns(result)}
+        row, is_new = cls.rows().get_or_create(id=result.id, defaults=defaults)
+        return row if is_new else None
+
+    def try_to_send(self, send: Send) -> None:
+        """Sends this task. It is committed, so a failure only leaves it to a worker, and must not fail the request."""
+        database = connections[self.database()]
+        if not database.in_atomic_block and not database.get_autocommit():
+            return  # the caller manages its transaction by hand, and may still roll it back
+        try:
+            self._send(send)
+        except (KafkaError, DatabaseError) as error:
+            logger.warning("task_not_sent id=%s path=%s: a worker will send it. %s", self.id, self.task, error)
+
+    @classmethod
+    def send_overdue(cls, backend_alias: str, queue: str, send: Send, count_max: int) -> None:
+        """Sends the tasks of a queue that their senders have left behind.
+
+        :raises KafkaError: one could not be sent
+        """
+        overdue = cls.rows().filter(backend=backend_alias, queue=queue, send_at__lte=timezone.now())
+        for row in overdue.order_by("send_at")[:count_max]:
+            send_at = timezone.now() + SEND_TIME
+            if overdue.filter(id=row.id, send_at=row.send_at).update(send_at=send_at):  # or another worker has it
+                row.send_at = send_at
+                row._send(send)
+
+    def _send(self, send: Send) -> None:
+        try:
+            send(self.queue, self.message._replace(send_id=str(uuid.uuid4())))
+        except MessageSizeTooLargeError as error:  # for the topic, whose limit `enqueue` does not know
+            if self.fail(error):
+                logger.error("task_not_sent id=%s path=%s: it has failed. %s", self.id, self.task, error)
+        else:
+            self.rows().filter(id=self.id, send_at=self.send_at).update(send_at=None)
+
+    # --- running -----------------------------------------------------------------------------------------------------
+
+    @classmethod
+    def begin(cls, result: TaskResult, send_id: str, *, is_last_attempt: bool) -> bool:
+        """Stores a running result. Returns False if the task has succeeded, is cancelled, or belongs to another job."""
+        fail_at = timezone.now() + SILENCE_MAX if is_last_attempt else None
+        columns = {"send_id": send_id, "send_at": None, "fail_at": fail_at, **_columns(result)}
+        if cls._runnable(result.id, result.task.queue_name, send_id).update(**columns):
+            return True
+        _, is_new = cls.rows().get_or_create(id=result.id, defaults=columns)  # it was pruned, or never stored
+        return bool(is_new)
+
+    @classmethod
+    def finish(cls, result: TaskResult, send_id: str) -> None:
+        """Stores the result of an attempt."""
+        cls._runnable(result.id, result.task.queue_name, send_id).update(fail_at=None, **_columns(result))
+
+    @classmethod
+    def fail_job(cls, queue: str, message: Message, error: Exception) -> None:
+        """Fails the task of a job that has become a dead letter without a run, for example because it is unknown."""
+        for row in cls._runnable(message.id, queue, message.send_id):
+            row.fail(error)
+
+    @classmethod
+    def _runnable(cls, result_id: str, queue: str, send_id: str) -> models.QuerySet:
+        rows = cls.rows().filter(id=result_id, queue__in=("", queue), send_id__in=("", send_id))
+        return rows.exclude(state__in=(State.SUCCESSFUL, State.CANCELLED))
+
+    @classmethod
+    def confirm_last_attempts(cls, result_ids: Collection[str]) -> None:
+        """Notes that the worker of these last attempts is alive."""
+        cls.rows().filter(id__in=result_ids, fail_at__isnull=False).update(fail_at=timezone.now() + SILENCE_MAX)
+
+    @classmethod
+    def fail_lost_attempts(cls) -> None:
+        """Fails the tasks whose whole worker has died in their last attempt. No worker gets these jobs again."""
+        for row in cls.rows().filter(fail_at__lt=timezone.now()):
+            if row.fail(WorkerLost("its worker has stopped responding in the last attempt")):
+                logger.error("task_lost id=%s path=%s: its worker has died in the last attempt", row.id, row.task)
+
+    # --- changes by others -------------------------------------------------------------------------------------------
+
+    def fail(self, error: Exception, state: str = State.FAILED) -> bool:
+        """Ends this task with an error, even if its code is gone. Returns False if the row has changed meanwhile."""
+        errors = [*self.details["errors"], asdict(task_error(error))]
+        details = {"status": TaskResultStatus.FAILED, "finished_at": timezone.now(), "errors": errors}
+        return self._replace(details, state=state, send_at=None, fail_at=None)
+
+    def cancel(self, reason: str = "the task was cancelled") -> bool:
+        """Cancels this task if it is waiting for an attempt. Returns False if it is running or has ended."""
+        return self.state == State.READY and self.fail(Cancelled(reason), State.CANCELLED)
+
+    def reset(self) -> bool:
+        """Makes this task ready to be sent again. Returns False unless it has failed or was cancelled."""
+        if self.state not in (State.FAILED, State.CANCELLED):
+            return False
+        details = {"status": TaskResultStatus.READY, "finished_at": None}
+        return self._replace(details, state=State.READY, send_id="", send_at=timezone.now() + SEND_TIME)
+
+    def _replace(self, details: dict[str, Any], **columns: Any) -> bool:
+        """Changes this row, unless somebody else has done so since it was read."""
+        columns["data"] = json.dumps(self.details | details, default=str)
+        columns["used_at"] = _used_at(self.message.run_after)
+        if not self.rows().filter(id=self.id, data=self.data, fail_at=self.fail_at).update(**columns):
+            return False
+        for name, value in columns.items():
+            setattr(self, name, value)
+        return True
+
+
+def _columns(result: TaskResult) -> dict[str, Any]:
+    task = result.task
+    details = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
+    details["errors"] = [asdict(error) for error in result.errors]
+    details["queue"] = task.queue_name  # processes of the previous release read it here during an upgrade
+    details["message"] = Message.of(result).encode()
+    return {
+        "data": json.dumps(details, default=str),
+        "used_at": _used_at(task.run_after),
+        "state": result.status,
+        "task": task.module_path[:255],
+        "backend": result.backend,
+        "queue": task.queue_name,
+    }
+
+
+def _used_at(run_after: datetime | None) -> datetime:
+    now = timezone.now()
+    return max(now, run_after or now)

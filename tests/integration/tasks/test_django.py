@@ -5,6 +5,7 @@ Django 6 needs a newer Python than Klamm does, so the site runs in an environmen
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -12,12 +13,19 @@ import signal
 import subprocess
 import sys
 import tomllib
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack
+from datetime import datetime, timedelta
+from itertools import pairwise
 from pathlib import Path
 
 import httpx
+import psutil
 import pytest
 from harness.free_ports import free_range
 from harness.least_rights import User, documented_rights
+from harness.postgres import NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
 from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
@@ -29,6 +37,8 @@ pytestmark = pytest.mark.integration
 
 EXAMPLE = ROOT / "examples" / "django_site"
 NEWER = ("3.12", "3.13", "3.14", "3.15")
+TOOLS = ("gunicorn", "psycopg[binary]", "pytest-django")
+CASES = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 --ds more_settings"
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +51,7 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Path:
         run_shell("micromamba create --quiet --yes --prefix ./python --channel conda-forge python=3.12", folder)
         python = folder / "python" / "bin" / "python"
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    packages = [*project["dependencies"], *project["optional-dependencies"]["django"], "gunicorn", "pytest-django"]
+    packages = [*project["dependencies"], *project["optional-dependencies"]["django"], *TOOLS]
     subprocess.run([UV, "--quiet", "venv", "--python", python, folder / "venv"], check=True)
     subprocess.run([UV, "--quiet", "pip", "install", "--python", folder / "venv", *packages], check=True)
     [installed] = folder.glob("venv/lib/python*/site-packages")
@@ -79,17 +89,55 @@ def checks(site: Site) -> None:
         settings.write('DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}}\n')
 
 
+@pytest.fixture(scope="module")
+def server() -> Iterator[Postgres]:
+    with ExitStack() as stack:
+        try:
+            running = stack.enter_context(postgres())
+        except NoPostgresError as error:
+            pytest.skip(str(error))
+        yield running
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def database(request: pytest.FixtureRequest, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Switches the site to more_settings.py, which has the results."""
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "more_settings")
+    if request.param == "postgres":
+        entry = request.getfixturevalue("server").create_database(f"site_{uuid.uuid4().hex}")
+        monkeypatch.setenv("SITE_DATABASE", json.dumps(entry | {"CONN_MAX_AGE": None}))
+
+
 def seed(klamm: Kit, task: str, *calls: list[object]) -> None:
-    records = [{"id": str(number), "task": task, "args": args, "kwargs": {}} for number, args in enumerate(calls)]
+    records = [{"id": uuid.uuid4().hex, "task": task, "args": args, "kwargs": {}} for args in calls]
     klamm.topic("default").seed(records)
+
+
+def states(site: Site) -> list[str]:
+    """Returns the task and the state of each stored result."""
+    program = "for row in StoredResult.objects.all(): print(row.task.rpartition('.')[2], row.state)"
+    return sorted(site.run(f'python manage.py shell -v 0 -c "{program}"').splitlines())
+
+
+def is_gone(pid: int | str) -> bool:
+    try:
+        return psutil.Process(int(pid)).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
 
 
 def test_django_has_the_private_names_that_klamm_uses(site: Site) -> None:
     program = """
 from dataclasses import fields
+from django.conf import settings
+from django.db import connection, transaction
 from django.tasks import TaskResult
-from klamm.tasks.django.library_names import RETURN_VALUE, normalize_json
+from klamm.tasks.django.library_names import RETURN_VALUE, commit_callbacks, is_in_transaction, normalize_json
 
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+with transaction.atomic():
+    transaction.on_commit(print)
+    assert is_in_transaction(connection) and commit_callbacks(connection) == [print]
 assert RETURN_VALUE in {field.name for field in fields(TaskResult)}
 assert normalize_json({"pair": (1, 2)}) == {"pair": [1, 2]}
 """
@@ -106,6 +154,21 @@ def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, si
     command = [site.python, "-m", "django", "klamm_worker", "--burst"]
     output = subprocess.check_output(command, cwd=site.folder, env=os.environ | worker.environment, text=True)
     assert output.count("Subject: Invoice") == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluster, site: Site, database: None) -> None:
+    sender = User(secure_node, site.folder, [])  # so the task is left to the worker
+    worker = User(secure_node, site.folder, documented_rights("A worker with Django's results"))
+    with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
+        admin.ensure_queue("default", partitions=1, backoff_ms=0)
+    site.run("python manage.py migrate")
+    program = "from checks.tasks import say; say.enqueue('hello'); StoredResult.objects.update(send_at=timezone.now())"
+    run_shell(f'{site.python} -m django shell -c "{program}"', site.folder, sender.environment)
+    assert states(site) == ["say READY"]
+    run_shell(f"{site.python} -m django klamm_worker default --burst", site.folder, worker.environment)
+    assert states(site) == ["say SUCCESSFUL"]
 
 
 def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
@@ -141,6 +204,15 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
     plugin = {"pip install pytest-django": "", "--ds": "-p klamm.testing.pytest_plugin --klamm-brokers 1 --ds"}
     assert "1 passed" in run_shell(sample("django-pytest", plugin), tmp_path, variables)
 
+    with (tmp_path / "mysite" / "settings.py").open("a", encoding="utf-8") as settings:
+        settings.write('INSTALLED_APPS += ["klamm.tasks.django.results"]\n' + sample("django-schedule"))
+    with (tmp_path / "mails" / "tasks.py").open("a", encoding="utf-8") as tasks:
+        tasks.write(sample("django-prune-task"))
+    (tmp_path / "test_mails.py").write_text(sample("django-test-schedule"), encoding="utf-8")
+    assert "1 passed" in run_shell(sample("django-pytest", plugin), tmp_path, variables)
+    run_shell("python manage.py migrate", tmp_path, variables)
+    run_shell(sample("django-worker", {"1000": "1000 --burst"}), tmp_path, variables)
+
 
 @pytest.mark.full
 def test_the_test_of_the_example(site: Site) -> None:
@@ -151,7 +223,13 @@ def test_the_test_of_the_example(site: Site) -> None:
 def test_the_backend_inside_a_site(site: Site) -> None:
     (site.folder / "outcomes.py").write_text(sample("django-outcomes"), encoding="utf-8")
     (site.folder / "on_commit.py").write_text(sample("django-on-commit"), encoding="utf-8")
-    site.run("python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 --ds more_settings cases.py")
+    site.run(f"{CASES} cases.py")
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.timeout(300)
+def test_commits_recurring_tasks_and_the_admin(site: Site, database: None) -> None:
+    site.run(f"{CASES} database_cases.py")
 
 
 @pytest.mark.full
@@ -162,7 +240,7 @@ def test_results_reach_another_process(klamm: Kit, site: Site, monkeypatch: pyte
     site.run("python manage.py migrate klamm_results")
     program = (
         "import os; from checks.tasks import add; sent = [add.enqueue(1, n) for n in range(20)];"
-        'assert not os.system(f"{os.sys.executable} manage.py klamm_worker default --burst --processes 2 --threads 2");'
+        'assert not os.system(f"{os.sys.executable} manage.py klamm_worker default --burst --processes 2");'
         "print(sum(add.get_result(each.id).return_value for each in sent))"
     )
     assert site.run(f"python manage.py shell -c '{program}'").endswith("\n210\n")
@@ -171,46 +249,145 @@ def test_results_reach_another_process(klamm: Kit, site: Site, monkeypatch: pyte
 
 
 @pytest.mark.full
-def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(klamm: Kit, site: Site, checks: None) -> None:
+@pytest.mark.parametrize("option", ["--processes", "--threads"])
+def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(
+    klamm: Kit, site: Site, checks: None, option: str
+) -> None:
     queue = klamm.queue("default")
-    seed(klamm, "checks.tasks.wait", *([number] for number in range(6)))
-    worker = site.start(klamm, "manage.py klamm_worker --processes 2 --threads 2")
-    klamm.wait_until(lambda: worker.output.count("began") == 4)
-    os.kill(worker.pid, signal.SIGTERM)
-    klamm.wait_until(lambda: worker.output.count("Stopping") == 2)
+    seed(klamm, "checks.tasks.wait", *([number] for number in range(4)))
+    worker = site.start(klamm, f"manage.py klamm_worker {option} 2")
+    klamm.wait_until(lambda: worker.output.count("began") == 2)
+    for pid in {worker.pid, *map(int, re.findall(r"began \d in (\d+)", worker.output))}:  # as systemd does
+        os.kill(pid, signal.SIGTERM)
+    worker.wait_for_output("Stopping")
     (site.folder / "go").touch()
-    assert worker.wait() == 0 and worker.output.count("did ") == 4
+    assert worker.wait() == 0 and worker.output.count("did ") == 2
     left = queue.progress()["default", 0]
     assert (left.lag, left.waiting, sum(left.attempts)) == (2, 2, 0) and not queue.members()
 
 
 @pytest.mark.full
-def test_the_task_of_a_killed_process_does_not_wait_for_its_lock(klamm: Kit, site: Site, checks: None) -> None:
+def test_a_killed_process_is_replaced_and_its_task_does_not_wait_for_its_lock(
+    klamm: Kit, site: Site, checks: None
+) -> None:
     queue = klamm.queue("default", lock_s=3600)
     seed(klamm, "checks.tasks.wait", [0], [1])
-    first = site.start(klamm, "manage.py klamm_worker --processes 2")
-    klamm.wait_until(lambda: first.output.count("began") == 2)
-    os.kill(int(re.findall(r"began 0 in (\d+)", first.output)[0]), signal.SIGKILL)  # the kit would end its session
-    first.wait_for_output("Stopping")
+    worker = site.start(klamm, "manage.py klamm_worker --processes 2")
+    klamm.wait_until(lambda: worker.output.count("began") == 2)
+    os.kill(int(re.findall(r"began 0 in (\d+)", worker.output)[0]), signal.SIGKILL)
+    klamm.wait_until(lambda: worker.output.count("began 0") == 2)
     (site.folder / "go").touch()
-    assert first.wait() == 1 and re.findall(r"did (\d)", first.output) == ["1"]
-
-    seed(klamm, "checks.tasks.use_database", [], [])
-    second = site.run("python manage.py klamm_worker --burst")
-    assert "did 0" in second and second.count("was connected: False") == 2
+    seed(klamm, "checks.tasks.use_database", [], [], [])
     queue.wait_drained()
+    klamm.wait_until(lambda: worker.output.count("was connected: False") == 3)
+    assert worker.output.count("began 1") == 1
+
+
+@pytest.mark.full(keep=1)
+def test_tasks_that_hang_or_crash_fail_and_harm_no_other(klamm: Kit, site: Site, database: None) -> None:
+    queue = klamm.queue("default", attempts=1)
+    site.run("python manage.py migrate")
+    seed(klamm, "checks.tasks.hang", [])
+    seed(klamm, "checks.tasks.crash", [])
+    seed(klamm, "checks.tasks.say", *([number] for number in range(5)))
+    command = [site.python, "manage.py", "klamm_worker", "default", "--burst", "--processes=2", "--time-limit=5"]
+    output = subprocess.check_output(command, cwd=site.folder, stderr=subprocess.STDOUT, text=True)
+
+    assert states(site) == ["crash FAILED", "hang FAILED", *["say SUCCESSFUL"] * 5]
+    assert output.count("said ") == 5
+    assert output.count("TimeLimitExceeded: ") == output.count("WorkerLost: ") == 1
+    queue.wait_drained()
+    reasons = sorted(letter.reason.partition(":")[0] for letter in queue.dead_letters())
+    assert reasons == ["TimeLimitExceeded", "WorkerLost"]
+    hanging, crashed = re.findall(r" with (\d+)$", output, re.MULTILINE)
+    klamm.wait_until(lambda: is_gone(hanging) and is_gone(crashed))
 
 
 @pytest.mark.full
-def test_processes_stop_when_their_parent_is_killed(klamm: Kit, site: Site) -> None:
-    queue = klamm.queue("default")
-    command = [site.python, "manage.py", "klamm_worker", "--processes", "2"]
-    with subprocess.Popen(command, cwd=site.folder) as parent:  # the kit would kill the children too
+def test_a_process_is_replaced_after_its_number_of_tasks(klamm: Kit, site: Site, checks: None) -> None:
+    klamm.queue("default")
+    seed(klamm, "checks.tasks.say", *([number] for number in range(5)))
+    pids = re.findall(r"said \d in (\d+)", site.run("python manage.py klamm_worker --burst --max-tasks 2"))
+    assert sorted(map(pids.count, set(pids))) == [1, 2, 2]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("option", ["--processes", "--threads"])
+def test_a_task_can_start_and_end_processes(klamm: Kit, site: Site, checks: None, option: str) -> None:
+    klamm.queue("default")
+    seed(klamm, "checks.tasks.use_processes", [])
+    output = site.run(f"python manage.py klamm_worker --burst {option} 1")
+    assert f"children ended with {{-{signal.SIGTERM:d}}}, start method None" in output
+
+
+@pytest.mark.full
+def test_a_task_and_its_processes_end_when_the_worker_is_killed(klamm: Kit, site: Site, checks: None) -> None:
+    klamm.queue("default")
+    seed(klamm, "checks.tasks.hang", [])
+    command = [site.python, "manage.py", "klamm_worker"]
+    # The kit would kill the children too.
+    with subprocess.Popen(command, cwd=site.folder, stdout=subprocess.PIPE, text=True) as parent:
         try:
-            queue.wait_members(2)
+            assert parent.stdout is not None
+            child, helper = re.findall(r"\d+", next(line for line in parent.stdout if "hangs" in line))
         finally:
             parent.kill()
-    queue.wait_members(0)
+    klamm.wait_until(lambda: is_gone(child) and is_gone(helper))
+
+
+@pytest.mark.full
+def test_a_worker_exits_if_new_processes_cannot_load_the_site(klamm: Kit, site: Site, checks: None) -> None:
+    klamm.queue("default")
+    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
+    seed(klamm, "checks.tasks.wait", [0])
+    worker.wait_for_output("began")
+    (site.folder / "mails" / "tasks.py").write_text("import a_missing_module", encoding="utf-8")
+    (site.folder / "go").touch()
+    assert worker.wait() == 1 and "a_missing_module" in worker.output
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_a_restart_of_the_database_repeats_no_task(klamm: Kit, site: Site, database: None, server: Postgres) -> None:
+    queue = klamm.queue("default", attempts=1)
+    assert "migrate" in site.run("python manage.py klamm_worker default", exit_code=1)
+    site.run("python manage.py migrate")
+    worker = site.start(klamm, "manage.py klamm_worker default")
+    seed(klamm, "checks.tasks.wait", [0])
+    worker.wait_for_output("began")
+    server.stop()
+    (site.folder / "go").touch()
+    worker.wait_for_output("results_unavailable")
+    server.start()
+    queue.wait_drained()
+
+    server.stop()  # the idle child's connection is now stale
+    server.start()
+    seed(klamm, "checks.tasks.wait", [1])
+    queue.wait_drained()
+    assert states(site) == ["wait SUCCESSFUL"] * 2
+    assert worker.output.count("began") == 2
+
+
+@pytest.mark.full
+def test_two_workers_make_one_task_for_each_tick(klamm: Kit, site: Site, database: None) -> None:
+    queue = klamm.queue("default")
+    schedule = {"checks.tasks.say": {"cron": "* * * * * *", "args": ["tick"]}}
+    with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:
+        settings.write(f'TASKS["default"]["OPTIONS"] = {{"schedule": {schedule}}}\n')
+    site.run("python manage.py migrate")
+    workers = [site.start(klamm, "manage.py klamm_worker default") for _ in range(2)]
+    queue.wait_members(2)
+    klamm.wait_until(lambda: sum(worker.output.count("said tick") for worker in workers) >= 6)
+    for worker in workers:
+        os.kill(worker.pid, signal.SIGTERM)
+    assert [worker.wait() for worker in workers] == [0, 0]
+
+    run_count = sum(worker.output.count("said tick") for worker in workers)
+    assert states(site).count("say SUCCESSFUL") == run_count
+    ids = {record.json["id"] for record in klamm.topic("default").records()}
+    ticks = sorted(datetime.fromisoformat(result_id.split("-")[1]) for result_id in ids)
+    assert {later - earlier for earlier, later in pairwise(ticks)} == {timedelta(seconds=1)}
 
 
 @pytest.mark.full

@@ -1,18 +1,30 @@
-"""`manage.py klamm_worker`: the threads, processes and signals of a worker."""
+"""`manage.py klamm_worker`: the options, threads and signals of a worker."""
 
-import multiprocessing
+import math
 import signal
+import threading
 import time
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
-from django.core.management import BaseCommand, CommandError, execute_from_command_line
-from django.db import close_old_connections
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import BaseCommand, CommandError
+from django.db import Error as DatabaseError
+from django.db import connections
 from django.tasks.exceptions import InvalidTaskBackend
 
 from .....client import KafkaError
+from ...child import ChildStartError, Limits
+from ...logs import show_failures_by_default
+from ...slots import run_in_children, run_in_thread
+from ...stop_signals import handling_stop_signals
 from ...worker import Worker
+
+_TIME_LIMIT_SECONDS: Final = 1_800
+_CHECK_SECONDS: Final = 0.1
 
 
 class Command(BaseCommand):
@@ -22,69 +34,95 @@ class Command(BaseCommand):
     def add_arguments(self, parser: Any) -> None:
         parser.add_argument("queues", nargs="*", help="default: all QUEUES of the backend")
         parser.add_argument("--backend", default="default", help="its alias in TASKS")
-        parser.add_argument("--threads", type=int, default=1, help="for each queue, in each process; default: 1")
-        parser.add_argument("--processes", type=int, default=1, help="default: 1")
+        parser.add_argument("--processes", type=int, metavar="N", help="child processes for each queue; default: 1")
+        parser.add_argument(
+            "--time-limit",
+            type=float,
+            metavar="SECONDS",
+            help=f"kill the process of a task that takes longer; 0: no limit; default: {_TIME_LIMIT_SECONDS}",
+        )
+        parser.add_argument(
+            "--max-tasks", type=int, metavar="N", help="replace a process after this many tasks; default: never"
+        )
+        parser.add_argument(
+            "--threads",
+            type=int,
+            metavar="N",
+            help="run tasks in this many threads for each queue, without child processes and without a time limit",
+        )
         parser.add_argument("--burst", action="store_true", help="exit when no task is due or running")
 
-    def handle(self, queues: list[str], backend: str, threads: int, processes: int, burst: bool, **_: Any) -> None:
-        if min(threads, processes) < 1:
-            raise CommandError("--threads and --processes must be at least 1")
-        with ExitStack() as stack:
-            for number in (signal.SIGINT, signal.SIGTERM):
-                previous_handler = signal.signal(number, self._stop)
-                stack.callback(signal.signal, number, previous_handler)
-            if processes > 1:
-                options = [f"--backend={backend}", f"--threads={threads}", "--skip-checks"]
-                if burst:
-                    options.append("--burst")
-                return self._supervise(processes, ["manage.py", "klamm_worker", *options, "--", *queues])
-            try:
-                self._work(Worker(backend, queues, stack), threads, burst)
-            except (KafkaError, InvalidTaskBackend) as error:
-                raise CommandError(error) from error
+    def handle(self, **options: Any) -> None:
+        _check_options(options)
+        show_failures_by_default()
+        try:
+            with handling_stop_signals(self._stop), ExitStack() as stack:
+                worker = Worker(options["backend"], options["queues"], stack)
+                _check_results(worker)
+                self._work(worker, self._slots(worker, options), is_burst=options["burst"])
+        except (KafkaError, InvalidTaskBackend, ImproperlyConfigured, ChildStartError) as error:
+            raise CommandError(error) from error
 
     def _stop(self, number: int, _: object) -> None:
         self._is_stopping = True
         if number == signal.SIGINT:
             signal.signal(number, signal.SIG_DFL)  # a second Ctrl-C ends the process at once
 
-    def _work(self, worker: Worker, threads: int, burst: bool) -> None:
-        """Runs tasks until a signal comes, a thread or the parent process ends, or with `burst` no task is left."""
+    def _slots(self, worker: Worker, options: dict[str, Any]) -> Sequence[Callable[[], None]]:
+        if options["threads"]:
+            return [partial(run_in_thread, worker, queue) for queue in worker.consumers] * int(options["threads"])
+        time_limit_s = _TIME_LIMIT_SECONDS if options["time_limit"] is None else options["time_limit"]
+        limits = Limits(time_limit_s or math.inf, options["max_tasks"] or math.inf)
+        run = partial(run_in_children, worker, limits=limits, is_stopping=lambda: self._is_stopping)
+        return [partial(run, queue) for queue in worker.consumers] * int(options["processes"] or 1)
 
-        def take_jobs(queue: str) -> None:
-            for job in worker.consumers[queue]:
-                close_old_connections()  # as before and after a request
-                worker.run(queue, job)
-                close_old_connections()
-
-        parent = multiprocessing.parent_process()
+    def _work(self, worker: Worker, slots: Sequence[Callable[[], None]], *, is_burst: bool) -> None:
+        """Runs tasks until a signal comes or a slot fails, or in a burst until no task is left."""
         print(f"Running the tasks of: {', '.join(worker.consumers)}", flush=True)
-        with ThreadPoolExecutor(threads * len(worker.consumers)) as pool:
-            loops = [pool.submit(take_jobs, queue) for _ in range(threads) for queue in worker.consumers]
+        with ExitStack() as stack:
+            if worker.upkeep is not None:
+                worker.upkeep.run_once()  # before a burst can find the queues idle
+                connections.close_all()
+                has_stopped = threading.Event()
+                upkeep = threading.Thread(target=worker.upkeep.run, args=(lambda: self._is_stopping, has_stopped))
+                upkeep.start()
+                stack.callback(upkeep.join)
+                stack.callback(has_stopped.set)
+
+            pool = stack.enter_context(ThreadPoolExecutor(len(slots)))
+            loops = [pool.submit(slot) for slot in slots]
             try:
                 while not self._is_stopping and not any(loop.done() for loop in loops):
-                    if burst and worker.is_idle():
+                    if is_burst and worker.is_idle():
                         break
-                    time.sleep(0.1)
-                    if parent is not None and not parent.is_alive():
-                        self._is_stopping = True
+                    time.sleep(_CHECK_SECONDS)
             finally:
+                self._is_stopping = True
                 for consumer in worker.consumers.values():
                     consumer.stop_taking()
             print("Stopping after the tasks that have begun", flush=True)
         for loop in loops:
             loop.result()
 
-    def _supervise(self, count: int, command: list[str]) -> None:
-        """Runs the command in child processes. If one dies, all stop, and the service manager starts them again."""
-        spawn = multiprocessing.get_context("spawn")  # gRPC and database connections do not survive a fork
-        children = [spawn.Process(target=execute_from_command_line, args=(command,)) for _ in range(count)]
-        for child in children:
-            child.start()
-        while None in (codes := [child.exitcode for child in children]):
-            if self._is_stopping or any(codes):
-                for child in children:
-                    child.terminate()  # only a child that is still starting dies of this
-            time.sleep(0.1)
-        if set(codes) - {0, -signal.SIGTERM}:
-            raise CommandError(f"a worker process has failed; the exit codes are {codes}")
+
+def _check_options(options: dict[str, Any]) -> None:
+    for name in ("processes", "max_tasks", "threads"):
+        if options[name] is not None and options[name] < 1:
+            raise CommandError(f"--{name.replace('_', '-')} must be at least 1")
+    if options["time_limit"] is not None and not options["time_limit"] >= 0:
+        raise CommandError("--time-limit must be a number of seconds, or 0 for no limit")
+    if options["threads"] and (options["time_limit"] or options["max_tasks"] or (options["processes"] or 1) > 1):
+        raise CommandError(
+            "--threads runs tasks without child processes, so it does not go with --processes, --time-limit or "
+            "--max-tasks. For more processes with threads, start several workers"
+        )
+
+
+def _check_results(worker: Worker) -> None:
+    if (results := worker.backend.results) is not None:
+        try:
+            results.rows().first()
+        except DatabaseError as error:
+            raise CommandError(
+                f"cannot read the results. If the database runs, try `manage.py migrate`. {error}"
+            ) from None

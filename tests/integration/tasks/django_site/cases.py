@@ -15,24 +15,12 @@ from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultD
 from django.utils import timezone
 from klamm.client import Admin
 from klamm.tasks.django import KlammBackend, run_due_tasks
-from klamm.tasks.django.backend import encode
+from klamm.tasks.django.message import Message
 from klamm.tasks.django.results.models import StoredResult
 from mails.tasks import send
 from outcomes import charge
 
 pytestmark = pytest.mark.django_db
-
-
-@pytest.fixture
-def queue(klamm, settings):
-    settings.TASKS = {"default": {"BACKEND": "klamm.tasks.django.KlammBackend"}}  # setting up a queue takes time
-    return klamm.queue("default", attempts=3)
-
-
-@pytest.fixture(params=[True, False], ids=["results", "no-results"])
-def has_results(request, monkeypatch):
-    monkeypatch.setattr(KlammBackend, "supports_get_result", request.param)
-    return request.param
 
 
 def reasons(queue):
@@ -61,8 +49,8 @@ def test_attempts_signals_and_results(klamm, queue, has_results):
         result.refresh()
         assert (result.return_value, result.attempts, result.errors[0].exception_class) == (3, 2, ValueError)
         assert result.enqueued_at < result.started_at < result.last_attempted_at < result.finished_at
-        klamm.topic("default").seed([encode(result)])
-        assert [each.attempts for each in run_due_tasks()] == [2]  # it has not run again
+        klamm.topic("default").seed([Message.of(result).encode()])
+        assert run_due_tasks() == []
     else:
         with pytest.raises(NotImplementedError):
             result.refresh()
@@ -139,10 +127,10 @@ def test_async_requests_share_the_connection(queue, monkeypatch):
     assert task_backends.create_connection("default").connection is default_task_backend.connection
 
 
-def test_on_commit(queue, django_capture_on_commit_callbacks):
+def test_on_commit(queue, has_results, django_capture_on_commit_callbacks):
     with django_capture_on_commit_callbacks(execute=True), open("on_commit.py", encoding="utf-8") as sample:
         exec(sample.read(), {"User": User, "send": send})
-        assert run_due_tasks() == []
+        assert queue.progress()["default", 0].lag == 0
     run_due_tasks()
     assert [each.to for each in mail.outbox] == [["ann@example.org"]]
 
@@ -161,7 +149,7 @@ def test_mistakes_are_refused(settings):
     call_command("makemigrations", "--check", "--dry-run")
     with pytest.raises(InvalidTask, match="priority"):
         add.using(priority=1)
-    for arguments in (["missing"], ["--backend=missing"], ["--threads=0"]):
+    for arguments in (["missing"], ["--backend=missing"], ["--threads=0"], ["--threads=2", "--time-limit=5"]):
         with pytest.raises(CommandError):
             call_command("klamm_worker", *arguments)
     backend = {"BACKEND": "klamm.tasks.django.KlammBackend"}

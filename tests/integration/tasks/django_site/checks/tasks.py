@@ -1,6 +1,10 @@
 """More tasks for the example site. test_django.py copies this folder over it."""
 
+import ctypes
+import multiprocessing
 import os
+import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -38,3 +42,42 @@ def misbehave(how):
 @task
 def hand_on():
     add.enqueue(1, 2)
+
+
+def note(text):
+    os.write(1, f"{text}\n".encode())
+
+
+@task
+def say(word):
+    note(f"said {word} in {os.getpid()}")
+
+
+@task
+def hang():
+    """Starts a process, and then holds the GIL for ever."""
+    helper = subprocess.Popen(["sleep", "600"])
+    note(f"hangs in {os.getpid()} with {helper.pid}")
+    while True:
+        ctypes.PyDLL(None).pause()
+
+
+@task
+def crash():
+    """Dies, and leaves a process behind that keeps the pipe to the parent open."""
+    helper = multiprocessing.get_context("fork").Process(target=time.sleep, args=(600,))
+    helper.start()
+    note(f"crashes with {helper.pid}")
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@task
+def use_processes():
+    exit_codes = set()
+    for _ in range(10):  # a signal right after the fork must count too
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(600,))
+        child.start()
+        child.terminate()
+        child.join()
+        exit_codes.add(child.exitcode)
+    note(f"children ended with {exit_codes}, start method {multiprocessing.get_start_method(allow_none=True)}")

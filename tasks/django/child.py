@@ -1,0 +1,170 @@
+"""A child process that runs tasks one after the other, while its parent holds their jobs.
+
+A task can then hang, crash or hold the GIL, and the parent still responds to the brokers. The child leads a process
+group, so that whatever a task has started can be killed with it.
+
+The parent sends an `Attempt`, as a line of JSON followed by the job's value. The child responds with an `Outcome` as
+JSON. It sends an empty message when it is ready for its first task, and when it begins to store a result.
+"""
+
+import fcntl
+import json
+import math
+import multiprocessing
+import os
+import signal
+import sys
+import time
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from multiprocessing.process import BaseProcess
+from typing import Final, NamedTuple
+
+import django
+from django.db import close_old_connections
+from django.tasks import task_backends
+
+from .errors import TimeLimitExceeded, WorkerLost
+from .logs import show_failures_by_default
+from .runner import STORE_SECONDS_MAX, Action, Attempt, Outcome, Runner
+from .stop_signals import handling_stop_signals
+
+_CHECK_SECONDS: Final = 0.2
+_EXIT_SECONDS_MAX: Final = 10
+_NOTICE: Final = b""
+
+
+class ChildStartError(Exception):
+    """A child process could not load the site. It has printed the reason."""
+
+
+class Limits(NamedTuple):
+    """When a child process is replaced."""
+
+    time_limit_s: float = math.inf
+    tasks_max: float = math.inf
+
+
+class Child:
+    """The parent's side of a child process. Only one thread may use it. Call `close` at the end."""
+
+    def __init__(self, backend_alias: str, limits: Limits) -> None:
+        self._limits = limits
+        self._task_count = 0
+        spawn = multiprocessing.get_context("spawn")  # gRPC and database connections do not survive a fork
+        self._pipe, childs_end = spawn.Pipe()
+        self._process: BaseProcess = spawn.Process(target=_serve, args=(backend_alias, childs_end))
+        with childs_end:
+            self._process.start()
+
+    @property
+    def is_usable(self) -> bool:
+        """True if the child is alive, and may run another task."""
+        return self._task_count < self._limits.tasks_max and self._process.is_alive()
+
+    def wait_until_ready(self) -> None:
+        """Waits until the child has loaded the site, or was killed.
+
+        :raises ChildStartError: it has ended with an error, which a new one would do as well
+        """
+        try:
+            self._receive(math.inf)
+        except WorkerLost as error:
+            if self._exit_code() >= 0:
+                raise ChildStartError(f"a process for tasks could not start: {error}") from None
+
+    def run(self, attempt: Attempt) -> Outcome:
+        """Lets the child run a task. After an error, the child and all that it has started are gone.
+
+        :raises TimeLimitExceeded: the task took too long
+        :raises WorkerLost: the child has died
+        """
+        self._task_count += 1
+        *fields, value = attempt
+        with suppress(OSError):  # it has died, which `_receive` finds out
+            self._pipe.send_bytes(json.dumps(fields).encode() + b"\n" + value)
+        deadline = time.monotonic() + self._limits.time_limit_s
+        while (response := self._receive(deadline)) == _NOTICE:
+            deadline += STORE_SECONDS_MAX  # the task has ended, so a slow database must not make it run again
+        action, reason, delay_s = json.loads(response)
+        return Outcome(Action(action), reason, delay_s)
+
+    def close(self) -> None:
+        """Lets the child exit, and kills what its tasks have left behind."""
+        self._pipe.close()
+        self._process.join(_EXIT_SECONDS_MAX)
+        self._kill()
+
+    def _receive(self, deadline: float) -> bytes:
+        with suppress(EOFError, OSError):
+            # The pipe alone does not show the child's death, because a process that it has forked keeps it open.
+            while not self._pipe.poll(_CHECK_SECONDS):
+                if not self._process.is_alive():
+                    break
+                if time.monotonic() > deadline:
+                    self._kill()
+                    raise TimeLimitExceeded(f"the task took longer than {self._limits.time_limit_s:g} s")
+            else:
+                return self._pipe.recv_bytes()
+        self._process.join(_CHECK_SECONDS)  # for its own exit code, if it is on its way out
+        self._kill()
+        exit_code = self._exit_code()
+        if exit_code < 0:
+            raise WorkerLost(f"its process was ended by signal {-exit_code} ({signal.strsignal(-exit_code)})")
+        raise WorkerLost(f"its process has exited with code {exit_code}")
+
+    def _kill(self) -> None:
+        assert self._process.pid is not None
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a group of zombies
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.kill()  # it may have no group yet, or may have left it
+        self._exit_code()
+
+    def _exit_code(self) -> int:
+        while (exit_code := self._process.exitcode) is None:  # another thread may be collecting it
+            self._process.join()
+        return exit_code
+
+
+def _serve(backend_alias: str, pipe: Connection) -> None:
+    """Runs tasks until the parent closes the pipe."""
+    os.setpgid(0, 0)
+    _die_with_parent()
+    multiprocessing.set_start_method(None, force=True)  # a task's own pool must get the default, and not "spawn"
+    # Only the parent decides when to stop. A service manager may send its signal to all processes.
+    with handling_stop_signals(lambda number, frame: None):
+        django.setup()
+        show_failures_by_default()
+        runner = Runner(task_backends[backend_alias], before_storing=lambda: pipe.send_bytes(_NOTICE))
+        pipe.send_bytes(_NOTICE)
+        while (attempt := _next_attempt(pipe)) is not None:
+            close_old_connections()  # as before and after a request
+            outcome = runner.run(attempt)
+            close_old_connections()
+            sys.stdout.flush()  # a later task may have this process killed
+            pipe.send_bytes(json.dumps([outcome.action, outcome.reason, outcome.delay_s]).encode())
+
+
+def _next_attempt(pipe: Connection) -> Attempt | None:
+    try:
+        header, _, value = pipe.recv_bytes().partition(b"\n")
+    except EOFError:
+        return None
+    return Attempt._make([*json.loads(header), value])
+
+
+def _die_with_parent() -> None:
+    """Has this process group killed when the parent dies, because the job then goes to another worker.
+
+    The kernel sends a signal when the parent's end of a pipe closes. A thread that waited for that would need the GIL.
+    """
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+    if sys.platform == "linux":
+        fcntl.fcntl(parent.sentinel, fcntl.F_SETSIG, signal.SIGKILL)
+    else:
+        signal.signal(signal.SIGIO, lambda number, frame: os.killpg(0, signal.SIGKILL))
+    fcntl.fcntl(parent.sentinel, fcntl.F_SETOWN, -os.getpid())
+    fcntl.fcntl(parent.sentinel, fcntl.F_SETFL, os.O_ASYNC)
+    if not parent.is_alive():
+        sys.exit(1)

@@ -1,0 +1,237 @@
+"""Runs one attempt of a task, stores its result before and after that, and says what becomes of its job.
+
+It never touches the job itself, so that it can run in a child process as well as in a thread.
+"""
+
+import logging
+import time
+from asyncio import CancelledError
+from collections.abc import Callable
+from contextlib import suppress
+from enum import StrEnum
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from django.db import InterfaceError, OperationalError, connections
+from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.utils import timezone
+
+from .backend import KlammBackend
+from .errors import Postpone, Reject, task_error
+from .library_names import normalize_json, set_return_value, update
+from .message import MALFORMED, Message, import_tasks, parse_time
+
+logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+STORE_SECONDS_MAX: Final = 3_600
+"""How long a finished task waits for the database. Giving up sooner would only leave more work to the operator."""
+_BEGIN_SECONDS_MAX: Final = 5
+_PAUSE_SECONDS: Final = 1
+_REASON_LENGTH_MAX: Final = 1_000
+_DATABASE_UNAVAILABLE: Final = (OperationalError, InterfaceError)
+
+
+class Attempt(NamedTuple):
+    """One delivery of a job."""
+
+    queue: str
+    number: int  # from 1
+    is_last: bool
+    worker_id: str
+    began_at: str  # in ISO format
+    value: bytes
+
+
+class Action(StrEnum):
+    """What to do with a job. These are the methods of `Job`."""
+
+    ACCEPT = "accept"
+    RELEASE = "release"
+    REJECT = "reject"
+    GIVE_BACK = "give_back"
+
+
+class Outcome(NamedTuple):
+    """The end of an attempt."""
+
+    action: Action
+    reason: str = ""
+    delay_s: float | None = None
+    result: TaskResult | None = None  # it stays in the process that has run the task
+
+
+class Runner:
+    """Runs the tasks of one backend. Several threads may use it.
+
+    :param before_storing: called when a task has ended, if its result must still be stored
+    :raises ImproperlyConfigured: the schedule is not valid
+    """
+
+    def __init__(self, backend: KlammBackend, before_storing: Callable[[], object] = lambda: None) -> None:
+        self._backend = backend
+        self._before_storing = before_storing
+        import_tasks()
+        backend.schedule()  # which imports its tasks
+
+    def run(self, attempt: Attempt) -> Outcome:
+        """Runs the task of a job, unless it has succeeded before, was cancelled, or was sent twice."""
+        return self._run(attempt, self._call)
+
+    def record_failure(self, attempt: Attempt, error: Exception) -> Outcome:
+        """Ends an attempt whose process is gone, as if its task had raised this error."""
+
+        def fail(_: TaskResult) -> None:
+            raise error
+
+        return self._run(attempt, fail)
+
+    def _run(self, attempt: Attempt, call: Callable[[TaskResult], object]) -> Outcome:
+        message = None
+        try:
+            try:
+                message = Message.decode(attempt.value)
+                result = self._backend.result_of(attempt.queue, message)
+            except (*MALFORMED, InvalidTask) as error:
+                raise Reject(f"not a task of Django: {error}") from None
+            if not self._backend.may_run(result.task):
+                raise Reject(f"strict_queues: {message.task} is not declared for the queue {attempt.queue}")
+            must_run = self._with_database(partial(self._begin, attempt, message, result), _BEGIN_SECONDS_MAX)
+        except _DATABASE_UNAVAILABLE as error:
+            logger.error("task_waits queue=%s: the database of the results does not work. %s", attempt.queue, error)
+            return Outcome(Action.GIVE_BACK)
+        except Exception as error:  # noqa: BLE001 - one bad job must not stop the worker
+            return self._fail_without_run(attempt, message, error)
+        if not must_run:
+            logger.info("task_skipped id=%s: it has succeeded, was cancelled, or was sent twice", result.id)
+            return Outcome(Action.ACCEPT)
+
+        try:
+            set_return_value(result, call(result))
+        except Postpone as postponed:
+            outcome = Outcome(Action.RELEASE, delay_s=postponed.delay_s)
+            return self._finish(message, result, TaskResultStatus.READY, outcome)
+        except Exception as error:
+            result.errors.append(task_error(error))
+            outcome = _after_error(error)
+            if attempt.is_last or outcome.action is Action.REJECT:
+                # In this block, so that Django's own receiver of task_finished logs the traceback.
+                return self._finish(message, result, TaskResultStatus.FAILED, outcome)
+            text = "Task id=%s path=%s has failed in attempt %d, and will be tried again"
+            logger.exception(text, result.id, message.task, attempt.number)
+            status = TaskResultStatus.READY
+        else:
+            outcome = Outcome(Action.ACCEPT)
+            status = TaskResultStatus.SUCCESSFUL
+        return self._finish(message, result, status, outcome)
+
+    def _call(self, result: TaskResult) -> object:
+        """Calls a task's function, and returns its value in JSON's types."""
+        signals.task_started.send(type(self._backend), task_result=result)
+        context = [TaskContext(task_result=result)] if result.task.takes_context else []
+        try:
+            value = result.task.call(*context, *result.args, **result.kwargs)
+        except (SystemExit, CancelledError) as error:  # these would end the worker
+            raise RuntimeError(f"the task raised {error!r}") from error
+        try:
+            return normalize_json(value)
+        except (TypeError, ValueError, RecursionError) as error:
+            raise Reject(f"the task has run, but its return value is not JSON: {error}") from error
+
+    def _begin(self, attempt: Attempt, message: Message, result: TaskResult) -> bool:
+        """Marks a result as running. Returns False if its task must not run."""
+        results = self._backend.results
+        if results is not None:
+            with suppress(TaskResultDoesNotExist):
+                result.refresh()
+        if result.status == TaskResultStatus.SUCCESSFUL:  # only its acknowledgement was lost
+            return False
+
+        # Django counts attempts by these ids. Those of earlier workers are known only if results are stored.
+        known_ids = result.worker_ids[: attempt.number - 1]
+        unknown_ids = [""] * (attempt.number - 1 - len(known_ids))
+        began_at = parse_time(attempt.began_at)
+        update(
+            result,
+            status=TaskResultStatus.RUNNING,
+            worker_ids=[*known_ids, *unknown_ids, attempt.worker_id],
+            started_at=result.started_at or began_at,
+            last_attempted_at=began_at,
+            finished_at=None,
+        )
+        return results is None or results.begin(result, message.send_id, is_last_attempt=attempt.is_last)
+
+    def _finish(self, message: Message, result: TaskResult, status: TaskResultStatus, outcome: Outcome) -> Outcome:
+        """Stores the result of an attempt. A failure to do so never makes a task run again that has succeeded."""
+        finished_at = None if status == TaskResultStatus.READY else timezone.now()
+        update(result, status=status, finished_at=finished_at)
+        if (results := self._backend.results) is not None:
+            self._before_storing()
+            try:
+                self._with_database(partial(results.finish, result, message.send_id), STORE_SECONDS_MAX)
+            except Exception as error:
+                if status == TaskResultStatus.SUCCESSFUL:
+                    return self._fail_unstored(message, result, error)
+                logger.exception("result_not_stored id=%s path=%s", result.id, message.task)
+        # A receiver that fails must not make a finished task run again.
+        signals.task_finished.send_robust(type(self._backend), task_result=result)
+        return outcome._replace(result=result)
+
+    def _fail_unstored(self, message: Message, result: TaskResult, error: Exception) -> Outcome:
+        rejection = Reject(f"the task has run, but its result could not be stored: {error}")
+        set_return_value(result, None)
+        result.errors.append(task_error(rejection))
+        return self._finish(message, result, TaskResultStatus.FAILED, _after_error(rejection))
+
+    def _fail_without_run(self, attempt: Attempt, message: Message | None, error: Exception) -> Outcome:
+        """Ends an attempt whose task is malformed, forbidden or unknown. A newer worker may know an unknown one."""
+        outcome = _after_error(error)
+        is_final = attempt.is_last or outcome.action is Action.REJECT
+        fate = "becomes a dead letter" if is_final else "will be tried again"
+        logger.error("task_not_run queue=%s attempt=%d: it %s. %s", attempt.queue, attempt.number, fate, outcome.reason)
+        if is_final and message is not None and (results := self._backend.results) is not None:
+            try:
+                self._with_database(partial(results.fail_job, attempt.queue, message, error), _BEGIN_SECONDS_MAX)
+            except Exception:
+                logger.exception("result_not_stored id=%r", message.id)
+        return outcome
+
+    def _with_database(self, action: Callable[[], T], seconds_max: float) -> T:
+        """Calls `action`, and repeats it on a new connection while the database of the results is unavailable."""
+        deadline = time.monotonic() + seconds_max
+        failure_count = 0
+        while True:
+            try:
+                return action()
+            except _DATABASE_UNAVAILABLE as error:
+                results = self._backend.results
+                if results is None or time.monotonic() > deadline:
+                    raise
+                database = connections[results.database()]
+                if database.in_atomic_block:  # of a test, which a new connection would not be part of
+                    raise
+                database.close()
+                failure_count += 1
+                if failure_count == 2:  # the first failure is usually just a stale connection
+                    logger.warning("results_unavailable: trying again for %d s. %s", seconds_max, error)
+                if failure_count >= 2:
+                    time.sleep(_PAUSE_SECONDS)
+
+
+def _after_error(error: Exception) -> Outcome:
+    if isinstance(error, Reject):
+        action = Action.REJECT
+        reason = _text_of(error)
+    else:
+        action = Action.RELEASE
+        reason = f"{type(error).__name__}: {_text_of(error)}".removesuffix(": ")
+    return Outcome(action, reason[:_REASON_LENGTH_MAX])
+
+
+def _text_of(error: Exception) -> str:
+    try:
+        return str(error).encode(errors="backslashreplace").decode()
+    except Exception:  # noqa: BLE001 - a task's own exception may have a broken __str__
+        return ""

@@ -1,0 +1,98 @@
+"""Recurring tasks: the entries of `OPTIONS["schedule"]`, and their ticks.
+
+Each worker makes a task for each tick. Its id follows from the entry and the tick, so the primary key of the results
+lets only one of them succeed, and no worker has to be the leader.
+"""
+
+import hashlib
+import inspect
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from itertools import islice, takewhile
+from typing import Any, Final, NamedTuple, Self
+
+from cronsim import CronSim, CronSimError
+from django.core.exceptions import ImproperlyConfigured
+from django.tasks import Task
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from .library_names import normalize_json
+
+TICK_PREFIX: Final = "tick-"
+TICK_AGE_MAX: Final = timedelta(hours=1)
+"""An older tick is left out. Otherwise a new entry, or one whose results were pruned, would run at once."""
+
+_KEYS: Final = frozenset({"task", "cron", "args", "kwargs"})
+
+
+class Entry(NamedTuple):
+    """One recurring task."""
+
+    name: str
+    task: Task
+    cron: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+
+    @classmethod
+    def parse(cls, backend_alias: str, name: str, value: object) -> Self:
+        """Reads an item of the schedule: a task's path with a cron line, or any name with a dictionary.
+
+        :raises ImproperlyConfigured: says what is wrong with it
+        """
+        fields = value if isinstance(value, Mapping) else {"cron": value}
+        try:
+            if unknown := sorted(fields.keys() - _KEYS):
+                raise ValueError(f"remove {unknown[0]!r}; an entry can have {', '.join(sorted(_KEYS))}")
+            task = _import_task(fields.get("task", name), backend_alias)
+            cron = _check_cron(fields.get("cron"))
+            args = normalize_json(fields.get("args", []))
+            kwargs = normalize_json(fields.get("kwargs", {}))
+            if not isinstance(args, list) or not isinstance(kwargs, dict):
+                raise TypeError("args must be a list, and kwargs a dictionary")
+            context = [None] if task.takes_context else []
+            inspect.signature(task.func).bind(*context, *args, **kwargs)
+        except (ImportError, TypeError, ValueError) as error:
+            raise ImproperlyConfigured(
+                f"the entry {name!r} in the schedule of TASKS[{backend_alias!r}]: {error}"
+            ) from None
+        return cls(name, task, cron, args, kwargs)
+
+    def ticks(self, since: datetime | None, now: datetime) -> list[datetime]:
+        """Returns the ticks after `since` and up to `now`, oldest first. Without `since`, only the latest one counts.
+
+        All these times are in UTC, because local ones compare wrongly in the hour that is repeated in autumn.
+        """
+        oldest = now - TICK_AGE_MAX if since is None else max(since, now - TICK_AGE_MAX)
+        local_now = now.astimezone(timezone.get_default_timezone())
+        backwards = CronSim(self.cron, local_now.replace(microsecond=1), reverse=True)  # which includes this second
+        ticks = takewhile(lambda tick: tick > oldest, (tick.astimezone(UTC) for tick in backwards))
+        return sorted(set(ticks if since is not None else islice(ticks, 1)))
+
+    def result_id(self, tick: datetime) -> str:
+        """Returns the id of the task for a tick. The name is hashed, because an id has at most 64 characters."""
+        digest = hashlib.sha256(f"{self.task.backend} {self.name}".encode()).hexdigest()
+        return f"{TICK_PREFIX}{tick:%Y%m%dT%H%M%SZ}-{digest[:32]}"
+
+
+def _import_task(path: object, backend_alias: str) -> Task:
+    task = import_string(path) if isinstance(path, str) else None
+    if not isinstance(task, Task):
+        raise TypeError(f"{path!r} is not the path of a function with @task")
+    if task.backend != backend_alias:
+        raise ValueError(f"its task belongs to the backend {task.backend!r}; move the entry there")
+    return task
+
+
+def _check_cron(line: object) -> str:
+    advice = 'write minute, hour, day, month and weekday, as in "30 7 * * mon-fri"'
+    if not isinstance(line, str):
+        raise TypeError(f"it needs a cron line; {advice}")
+    try:
+        next(CronSim(line, datetime.now(UTC)))
+    except CronSimError as error:
+        raise ValueError(f"{line!r} is not a cron line ({str(error).lower()}); {advice}") from None
+    except StopIteration:
+        raise ValueError(f"the cron line {line!r} matches no day") from None
+    return line

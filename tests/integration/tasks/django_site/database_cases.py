@@ -1,0 +1,363 @@
+"""Commits, the outbox, recurring tasks and the admin. test_django.py runs this file on SQLite and on PostgreSQL."""
+
+import json
+import logging
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime, timedelta
+from unittest import mock
+
+import pytest
+from checks.tasks import add, say
+from django.contrib.auth.models import Permission, User
+from django.core.management import call_command
+from django.core.management.base import SystemCheckError
+from django.db import DataError, OperationalError, connection, transaction
+from django.db.migrations.executor import MigrationExecutor
+from django.tasks import default_task_backend
+from django.utils import timezone
+from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
+from klamm.tasks.connection import Connection
+from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks
+from klamm.tasks.django.message import Message
+from klamm.tasks.django.results.models import StoredResult
+from klamm.tasks.django.schedule import Entry
+from klamm.tasks.django.worker import Worker
+
+pytestmark = pytest.mark.django_db
+with_commits = pytest.mark.django_db(transaction=True)
+
+BACKEND = {"BACKEND": "klamm.tasks.django.KlammBackend"}
+LIST = "/admin/klamm_results/storedresult/"
+
+
+def sent(klamm):
+    return [record.json["args"] for record in klamm.topic("default").records()]
+
+
+def values(results):
+    return sorted(result.return_value for result in results)
+
+
+@contextmanager
+def outage():
+    with mock.patch.object(Connection, "send", side_effect=KafkaTimeoutError("no broker responds")):
+        yield
+
+
+@contextmanager
+def later(**duration):
+    with mock.patch("django.utils.timezone.now", return_value=timezone.now() + timedelta(**duration)):
+        yield
+
+
+def do_upkeep():
+    with ExitStack() as stack:
+        Worker("default", (), stack).upkeep.run_once()
+
+
+# --- commits ---------------------------------------------------------------------------------------------------------
+
+
+@with_commits
+def test_a_task_is_sent_after_the_commit_and_never_after_a_rollback(klamm, queue, has_results):
+    with transaction.atomic():
+        add.enqueue(1, 1)
+        with transaction.atomic():
+            add.enqueue(2, 2)
+            transaction.set_rollback(True)
+        assert sent(klamm) == []
+    with transaction.atomic():
+        add.enqueue(3, 3)
+        transaction.set_rollback(True)
+    assert sent(klamm) == [[1, 1]]
+    assert StoredResult.objects.filter(send_at=None).count() == StoredResult.objects.count() == int(has_results)
+
+
+def test_the_transaction_of_a_test_does_not_count(klamm, queue, has_results):
+    add.enqueue(1, 1)
+    assert sent(klamm) == [[1, 1]]
+    with transaction.atomic():
+        add.enqueue(2, 2)
+    with transaction.atomic():
+        add.enqueue(3, 3)
+        transaction.set_rollback(True)
+    assert values(run_due_tasks()) == [2, 4]
+    assert run_due_tasks() == []
+
+
+@with_commits
+def test_no_database_means_at_once(klamm, queue, settings, monkeypatch):
+    monkeypatch.setattr(KlammBackend, "supports_get_result", False)
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"database": None}}}
+    with transaction.atomic():
+        add.enqueue(1, 1)
+        assert sent(klamm) == [[1, 1]]
+
+
+@with_commits
+def test_a_task_that_cannot_be_sent_fails_before_the_commit(queue, has_results):
+    with transaction.atomic():
+        with pytest.raises(MessageSizeTooLargeError):
+            say.enqueue("x" * 2_000_000)
+        with pytest.raises(KafkaError, match="366"):
+            say.using(run_after=timezone.now() + timedelta(days=400)).enqueue("late")
+    assert not StoredResult.objects.exists()
+
+
+@with_commits
+def test_without_results_the_commit_raises_a_failed_send(queue, monkeypatch):
+    monkeypatch.setattr(KlammBackend, "supports_get_result", False)
+    with outage(), pytest.raises(KafkaTimeoutError), transaction.atomic():
+        add.enqueue(1, 1)
+
+
+# --- the outbox ------------------------------------------------------------------------------------------------------
+
+
+@with_commits
+def test_a_worker_sends_what_a_request_could_not(klamm, queue):
+    with outage(), transaction.atomic():
+        result = add.enqueue(1, 2)
+    assert StoredResult.prune(days=0) == 0
+    with later(seconds=10):
+        do_upkeep()
+        do_upkeep()
+    assert sent(klamm) == [[1, 2]]
+    assert values(run_due_tasks()) == [3]
+    assert add.get_result(result.id).return_value == 3
+
+
+@with_commits
+def test_a_transaction_by_hand_leaves_the_send_to_a_worker(klamm, queue):
+    transaction.set_autocommit(False)
+    try:
+        add.enqueue(1, 1)
+        transaction.rollback()
+        add.enqueue(2, 2)
+        transaction.commit()
+    finally:
+        transaction.set_autocommit(True)
+    with later(seconds=10):
+        do_upkeep()
+    assert sent(klamm) == [[2, 2]]
+
+
+def test_a_task_that_was_sent_twice_runs_once_even_if_it_fails(klamm, queue):
+    result = add.enqueue(1, 2, failures=9)
+    StoredResult.objects.get(id=result.id).try_to_send(default_task_backend.send)
+    assert len(sent(klamm)) == 2
+    assert [attempt.status for attempt in run_due_tasks()] == ["READY", "READY", "FAILED"]
+    queue.wait_drained()
+    assert len(queue.dead_letters()) == 1
+
+
+def test_a_task_that_its_topic_refuses_fails_and_blocks_no_other(klamm, queue):
+    with default_task_backend.connection.admin() as admin:
+        admin.alter_configs([ConfigResource("TOPIC", "default", {"max.message.bytes": "2000"})])
+    large = say.enqueue("x" * 5_000)
+    add.enqueue(1, 2)
+    assert values(run_due_tasks()) == [3]
+    large.refresh()
+    assert (large.status, large.errors[0].exception_class) == ("FAILED", MessageSizeTooLargeError)
+
+
+# --- results always end ----------------------------------------------------------------------------------------------
+
+
+def test_a_result_that_cannot_be_stored_does_not_repeat_its_task(queue, monkeypatch):
+    finish = StoredResult.finish
+
+    def refuse_values(result, send_id):
+        if result.status == "SUCCESSFUL":
+            raise DataError("too large")
+        finish(result, send_id)
+
+    monkeypatch.setattr(StoredResult, "finish", refuse_values)
+    result = add.enqueue(1, 2)
+    assert [attempt.status for attempt in run_due_tasks()] == ["FAILED"]
+    assert add.get_result(result.id).status == "FAILED"
+    queue.wait_drained()
+    assert "has run" in queue.dead_letters()[0].reason
+
+
+def test_an_unavailable_database_costs_no_attempt(queue, monkeypatch):
+    begin = StoredResult.begin
+    errors = [OperationalError("it is down")] * 5
+
+    def begin_later(*args, **kwargs):
+        if errors:
+            raise errors.pop()
+        return begin(*args, **kwargs)
+
+    monkeypatch.setattr(StoredResult, "begin", begin_later)
+    add.enqueue(1, 2)
+    assert [(attempt.status, attempt.attempts) for attempt in run_due_tasks()] == [("SUCCESSFUL", 1)]
+
+
+def test_the_result_of_a_task_that_is_gone_fails(queue, monkeypatch):
+    result = add.enqueue(1, 2)
+    with monkeypatch.context() as patch:
+        patch.delattr("checks.tasks.add")
+        assert run_due_tasks() == []
+    result.refresh()
+    assert (result.status, result.errors[0].exception_class) == ("FAILED", LookupError)
+
+
+@with_commits
+def test_a_last_attempt_fails_only_when_nobody_confirms_it(queue):
+    with outage():
+        alive, lost, early = (add.enqueue(number, 0) for number in range(3))
+    for result in (alive, lost, early):
+        object.__setattr__(result, "status", "RUNNING")
+        StoredResult.begin(result, "", is_last_attempt=result is not early)
+    with later(seconds=50):
+        StoredResult.confirm_last_attempts([alive.id])
+    with later(seconds=100):
+        do_upkeep()
+    assert [add.get_result(result.id).status for result in (alive, lost, early)] == ["RUNNING", "FAILED", "RUNNING"]
+    assert add.get_result(lost.id).errors[0].exception_class is WorkerLost
+
+
+def test_each_failure_is_logged_once(queue, caplog):
+    add.enqueue(1, 2, failures=9)
+    with caplog.at_level(logging.INFO):
+        run_due_tasks()
+    assert [str(record.exc_info[1]) for record in caplog.records if record.exc_info] == [
+        "attempt 1",
+        "attempt 2",
+        "attempt 3",
+    ]
+    assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 3
+
+
+@with_commits
+def test_the_migration_keeps_old_results(queue):
+    MigrationExecutor(connection).migrate([("klamm_results", "0001_initial")])
+    message = Message("checks.tasks.add", [1, 2], {}, "old", None, None).encode()
+    times = dict.fromkeys(("started_at", "last_attempted_at", "finished_at"))
+    details = {"status": "FAILED", "worker_ids": ["a"], "errors": [], "queue": "default", "message": message, **times}
+    with connection.cursor() as cursor:
+        insert = "insert into klamm_results_storedresult values ('old', '2026-01-01 00:00:00', %s)"
+        cursor.execute(insert, [json.dumps(details | {"_return_value": None})])
+    call_command("migrate", verbosity=0)
+    assert default_task_backend.retry(StoredResult.objects.get(state="FAILED", task="checks.tasks.add"))
+    assert values(run_due_tasks()) == [3]
+
+
+# --- recurring tasks -------------------------------------------------------------------------------------------------
+
+
+def test_each_tick_makes_one_task(queue, settings):
+    entry = {"task": "checks.tasks.add", "cron": "0 7 * * *", "args": [1], "kwargs": {"other": 2}}
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"morning": entry}}}}
+    assert run_due_tasks() == []
+    assert run_due_tasks(now=datetime(2030, 1, 1, 6, 59, 59)) == []
+    assert values(run_due_tasks(now=datetime(2030, 1, 1, 7, 0))) == [3]
+    assert StoredResult.prune(days=0) == 0
+    assert run_due_tasks(now=datetime(2030, 1, 1, 7, 30)) == []
+    assert values(run_due_tasks(now=datetime(2030, 1, 2, 7, 59))) == [3]
+    assert run_due_tasks(now=datetime(2030, 1, 3, 8, 1)) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "start", "expected"),
+    [
+        ("30 2 * * *", datetime(2027, 3, 27, 23, tzinfo=UTC), ["01:00"]),  # 02:30 does not exist
+        ("30 2 * * *", datetime(2027, 10, 30, 23, tzinfo=UTC), ["00:30"]),  # it exists twice
+        ("30 * * * *", datetime(2027, 10, 30, 23, tzinfo=UTC), ["23:30", "00:30", "01:30", "02:30"]),
+    ],
+)
+@pytest.mark.parametrize("step", [timedelta(minutes=1), timedelta(minutes=48)])
+def test_ticks_when_summer_time_begins_and_ends(settings, line, start, expected, step):
+    settings.TIME_ZONE = "Europe/Berlin"
+    entry = Entry.parse("default", "checks.tasks.hand_on", line)
+    times = [start + number * step for number in range(timedelta(hours=4) // step)]
+    ticks = [tick for since in times for tick in entry.ticks(since, since + step)]
+    assert [f"{tick:%H:%M}" for tick in ticks] == expected
+
+
+def test_a_new_worker_makes_up_only_for_the_latest_tick():
+    entry = Entry.parse("default", "checks.tasks.hand_on", "* * * * *")
+    now = datetime(2030, 1, 1, 7, 0, 30, tzinfo=UTC)
+    assert entry.ticks(None, now) == [now.replace(second=0)]
+    assert len(entry.ticks(now - timedelta(minutes=3), now)) == 3
+
+
+@pytest.mark.parametrize(
+    ("options", "hint"),
+    [
+        ({"schedule": {"checks.tasks.hand_on": "61 * * * *"}}, "minute"),
+        ({"schedule": {"checks.tasks.hand_on": "@daily"}}, "@daily"),
+        ({"schedule": {"checks.tasks.hand_on": "0 0 30 2 *"}}, "day"),
+        ({"schedule": {"checks.tasks.hand_on": 60}}, "cron line"),
+        ({"schedule": {"checks.tasks.gone": "* * * * *"}}, "gone"),
+        ({"schedule": {"checks.tasks.note": "* * * * *"}}, "@task"),
+        ({"schedule": {"checks.tasks.add": "* * * * *"}}, "one"),
+        ({"schedule": {"checks.tasks.hand_on": {"schedule": "* * * * *"}}}, "'schedule'"),
+        ({"schedule": {"checks.tasks.say": {"cron": "* * * * *", "args": [object()]}}}, "object"),
+        ({"schedule": ["checks.tasks.hand_on"]}, "dictionary"),
+        ({"database": "missing"}, "missing"),
+        ({"servers": "here"}, "servers"),
+    ],
+)
+def test_a_mistake_fails_the_system_checks(settings, options, hint):
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": options}}
+    with pytest.raises(SystemCheckError, match=hint):
+        call_command("check")
+
+
+def test_a_schedule_needs_the_results(settings, monkeypatch):
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"checks.tasks.hand_on": "* * * * *"}}}}
+    call_command("check")
+    monkeypatch.setattr(KlammBackend, "supports_get_result", False)
+    with pytest.raises(SystemCheckError, match="INSTALLED_APPS"):
+        call_command("check")
+
+
+# --- the admin -------------------------------------------------------------------------------------------------------
+
+
+def act(client, action, *results):
+    return client.post(LIST, {"action": action, "_selected_action": [result.id for result in results]}, follow=True)
+
+
+def test_the_admin_shows_a_failed_task_and_retries_it(queue, admin_client):
+    failed = add.enqueue("<b>\ud800", 1)
+    done = add.enqueue(1, 2)
+    run_due_tasks()
+    listed = admin_client.get(LIST, {"state__exact": "FAILED"}).text
+    assert failed.id in listed and done.id not in listed and "TypeError" in listed
+    page = admin_client.get(f"{LIST}{failed.id}/change/").text
+    assert page.count("Traceback (most recent call last)") == 3 and "&lt;b&gt;" in page
+
+    assert "Retried 1 of 2" in act(admin_client, "retry", failed, done).text
+    assert [(attempt.id, attempt.attempts) for attempt in run_due_tasks()] == [(failed.id, n) for n in (1, 2, 3)]
+
+
+def test_the_admin_cancels_only_a_waiting_task(klamm, queue, admin_client):
+    done = add.enqueue(1, 2)
+    run_due_tasks()
+    waiting = add.using(run_after=timezone.now() + timedelta(hours=1)).enqueue(2, 2)
+    assert "Cancelled 1 of 2" in act(admin_client, "cancel", waiting, done).text
+    klamm.time.advance(hours=2)
+    assert run_due_tasks() == []
+    waiting.refresh()
+    assert (waiting.status, waiting.errors[0].exception_class) == ("FAILED", Cancelled)
+    queue.wait_drained()
+    assert not queue.dead_letters()
+
+
+def test_a_task_that_has_begun_since_it_was_read_is_not_cancelled(queue):
+    row = StoredResult.objects.get(id=add.enqueue(1, 2).id)
+    run_due_tasks()
+    assert not row.cancel()
+    assert add.get_result(row.id).return_value == 3
+
+
+@pytest.mark.parametrize(("right", "state"), [("view", "READY"), ("change", "CANCELLED")])
+def test_the_actions_need_the_right_to_change(queue, client, right, state):
+    user = User.objects.create(username="ann", is_staff=True)
+    user.user_permissions.add(Permission.objects.get(codename=f"{right}_storedresult"))
+    client.force_login(user)
+    assert act(client, "cancel", add.enqueue(1, 2)).status_code == 200
+    assert StoredResult.objects.get().state == state
