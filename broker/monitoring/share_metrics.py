@@ -56,6 +56,12 @@ def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
         share_manager.context.expired_locks,
     )
     yield counter(
+        "klamm_share_claims_total",
+        "Running jobs whose workers have asked this broker, as their new leader, for their locks.",
+        Sample(share_manager.context.granted_claims, label("result", "granted")),
+        Sample(share_manager.context.refused_claims, label("result", "refused")),
+    )
+    yield counter(
         "klamm_share_dropped_records_total",
         "Records that share groups without a dead-letter topic have discarded.",
         share_manager.context.dropped,

@@ -75,6 +75,8 @@ class ShareContext:
         # The numbers of records since the broker started.
         self.acknowledged: Counter[AcknowledgeType] = Counter()
         self.expired_locks = 0
+        self.granted_claims = 0
+        self.refused_claims = 0
         self.dropped = 0
 
     def retry_refusal(self, group_id: str, topic: str) -> str | None:

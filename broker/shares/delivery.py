@@ -39,6 +39,14 @@ class AcquiredRange(NamedTuple):
     delivery_count: int  # 1 at the first attempt
 
 
+class Claim(NamedTuple):
+    """A member's statement that it is working on a record which an earlier leader has delivered."""
+
+    offset: int
+    batch_epoch: int  # the leader epoch in which the record was written; with the offset, it identifies the record
+    delivery_count: int
+
+
 class FetchLimits(NamedTuple):
     max_records: int
     is_strict: bool  # False: `max_records` may be rounded up to whole batches (KIP-1206)

@@ -71,7 +71,7 @@ class ShareFetchBuilder:
                 if read is None and self.size_bytes:
                     self._left_bytes = 0  # or each further partition would read a batch that does not fit
                 break
-            if acquired := core.acquire(demand, _with_copies(core, read, led.group_id), self._now_ms):
+            if acquired := core.acquire(demand, with_copies(core, read, led.group_id), self._now_ms):
                 _extend(ranges, acquired)
                 batches += self._count(led.reader.batches_for(read, acquired))
                 self._demand = core.remaining(demand, acquired)
@@ -89,7 +89,7 @@ class ShareFetchBuilder:
         return batches
 
 
-def _with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
+def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
     """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
     for index, (header, batch) in enumerate(read.batches):
         if header.attributes & RETRY_FLAG:

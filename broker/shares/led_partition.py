@@ -15,6 +15,7 @@ from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..replication.purgatory import WaitingFetch
+from .claims import Claims
 from .delivery import Acknowledgement, AcknowledgeType, Demand
 from .delivery_rules import rules_of
 from .leased_state import STORED_TIMEOUT_MS, UNDECIDED, LeasedState
@@ -91,11 +92,16 @@ class LedPartition:
             on_change=self.changed,
         )
         self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches)
+        self.claims: Final = Claims(context, group_id, partition, self.reader)
         self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first
         self.postponer: Final = Postponer(context, group_id, partition, self.state, self.changed, on_problem)
         self.is_closed = False
         self._configure(context.settings(group_id))
+
+    @property
+    def leader_epoch(self) -> int:
+        return self._leader.leader_epoch
 
     def _configure(self, settings: GroupSettings) -> None:
         image = self._context.image()
@@ -155,6 +161,7 @@ class LedPartition:
         """Releases the member's records."""
         del self.members[member]
         self.waiting.pop(member, None)
+        self.claims.forget(member)
         if self.state.core is not None:
             self.state.core.release(member.member_id, self._context.clock.monotonic_ms(), member.held)
         self.changed()
@@ -170,13 +177,25 @@ class LedPartition:
         """Returns where the log has something for this member; None if it must wait."""
         core = self.state.loaded(self._leader, now_ms)
         end_offset = self.reader.end_offset
-        if core is None or core.has_acquired_all(end_offset):
+        if core is None or (self.claims and not self._decide_claims(now_ms)) or core.has_acquired_all(end_offset):
             return None
         core.advance_log_start(self.partition.start_offset, self.partition.gaps)
         offset = core.next_offset(demand, end_offset, now_ms)
         if offset is None or not self.state.is_leased(self._leader, now_ms):
             return None
         return offset
+
+    def _decide_claims(self, now_ms: int) -> bool:
+        """Returns False if nothing may be delivered yet, because a record may have been claimed."""
+        core = self.state.loaded(self._leader, now_ms)
+        if core is None:
+            return False
+        sequence = core.sequence
+        deadline_ms = core.next_deadline_ms
+        is_done = self.claims.decide(core, now_ms)
+        if not is_done or core.sequence != sequence or core.next_deadline_ms != deadline_ms:
+            self.changed()
+        return is_done
 
     def acknowledge(
         self, member_id: str, acknowledgements: Sequence[Acknowledgement]
@@ -299,6 +318,8 @@ class LedPartition:
             return
         self._settling = None
         now_ms = self._context.clock.monotonic_ms()
+        if self.claims:
+            self._decide_claims(now_ms)
         if self.state.core is not None:
             overdue = self.state.core.overdue_members(now_ms)
             held = {}
@@ -334,7 +355,7 @@ class LedPartition:
     def _set_timer(self, now_ms: int) -> None:
         state = self.state
         deadlines = [None if state.core is None else state.core.next_deadline_ms, state.next_timeout_ms]
-        if self.waiting and state.retry_ms > now_ms:
+        if (self.waiting or self.claims) and state.retry_ms > now_ms:
             deadlines.append(state.retry_ms)
         if self.waiting and self.reader.lacks_memory:
             deadlines.append(now_ms + _MEMORY_RETRY_MS)

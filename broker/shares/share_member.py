@@ -10,7 +10,7 @@ from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..bucket.downloading import BROKER
-from .delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
+from .delivery import Acknowledgement, AcknowledgeType, Acquisition, Claim, FetchLimits
 from .fetch_builder import ShareFetchBuilder
 from .led_partition import LedPartition
 
@@ -26,6 +26,8 @@ class Gateway(Protocol):
     """The way to a member whose requests another broker passes on."""
 
     def is_reachable(self) -> bool: ...
+
+    def renews_locks(self) -> bool: ...
 
 
 class Wait(NamedTuple):
@@ -61,6 +63,7 @@ class ShareMember:
         self._unregister = unregister
         self._wanted: dict[TopicIdPartition, None] = {}
         self._attached: dict[TopicIdPartition, LedPartition] = {}  # also those in which it only holds records
+        self._early_claims: dict[TopicIdPartition, tuple[int, Sequence[Claim]]] = {}  # with their leader epochs
         self._first = 0  # the place among its partitions at which the next response begins
         self._reported: dict[TopicIdPartition, ErrorCode] = {}  # the errors in its last response
         self._wait: Wait | None = None
@@ -116,6 +119,45 @@ class ShareMember:
                 led.acknowledge_held(self.member_id, AcknowledgeType.RETURN)
                 led.detach(self)
         self.retry()
+
+    def stop_fetching(self, partitions: Iterable[TopicIdPartition]) -> None:
+        """Fetches no more from partitions that have another leader, although this broker may not know that yet.
+
+        The member keeps its records. If they were returned, this broker could deliver them a second time.
+        """
+        for name in partitions:
+            self._wanted.pop(name, None)
+            self._early_claims.pop(name, None)
+            if (led := self._attached.get(name)) is not None:
+                led.waiting.pop(self, None)
+
+    def claim(self, name: TopicIdPartition, leader_epoch: int, claims: Sequence[Claim]) -> None:
+        """Asks for the locks of records that an earlier leader has delivered to this member (rule S10).
+
+        The member may learn of the election first. Then the claims wait until this broker leads in `leader_epoch`.
+        """
+        if not self.is_closed:
+            self._early_claims[name] = leader_epoch, claims[: self.settings.share_partition_max_record_locks]
+            self._pass_on_claims(name)
+
+    def _pass_on_claims(self, name: TopicIdPartition) -> None:
+        leader_epoch, claims = self._early_claims[name]
+        led = self._led(name)
+        if isinstance(led, ErrorCode) or led.leader_epoch < leader_epoch:
+            return
+        del self._early_claims[name]
+        held_ranges = [] if led.state.core is None else led.state.core.held_ranges(self.member_id)
+        held_offsets = {offset for held in held_ranges for offset in held}
+        led.claims.set(self, (claim for claim in claims if claim.offset not in held_offsets))
+        led.changed()
+
+    def is_claiming(self, name: TopicIdPartition, offset: int) -> bool:
+        """Returns True if an acknowledgement of this record must wait, because its claim is not decided yet."""
+        led = self._attached.get(name)
+        if led is not None and led.claims.is_undecided(self, offset):
+            led.changed()  # its record may have become readable
+            return True
+        return name in self._early_claims
 
     async def acquire_from(self, partitions: Collection[TopicIdPartition], limits: FetchLimits) -> list[Acquisition]:
         """Acquires records like `acquire`, but only from these partitions.
@@ -176,6 +218,8 @@ class ShareMember:
 
     def retry(self, *, is_last_try: bool = False) -> None:
         """Ends the wait if there is something for this member now."""
+        for name in tuple(self._early_claims):
+            self._pass_on_claims(name)
         wait = self._wait
         if wait is None:
             return
@@ -265,10 +309,13 @@ class ShareMember:
                 led.changed()
 
     def keep_only(self, kept: Mapping[TopicIdPartition, Collection[int]]) -> None:
-        """Takes back all records except those at these offsets. Their delivery does not count."""
+        """Takes back all records in these partitions except those at these offsets. Their delivery does not count."""
         self.end_wait()
-        for name, led in self._attached.items():
-            led.acknowledge_held(self.member_id, AcknowledgeType.RETURN, kept.get(name, ()))
+        for name, offsets in kept.items():
+            self._early_claims.pop(name, None)
+            if (led := self._attached.get(name)) is not None:
+                led.claims.forget(self)
+                led.acknowledge_held(self.member_id, AcknowledgeType.RETURN, offsets)
 
     async def acknowledge(
         self, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
@@ -328,11 +375,12 @@ class ShareMember:
             return
         self.end_wait()
         if by_broker or self.is_excused():
-            self.keep_only({})
+            self.keep_only(dict.fromkeys(self._attached, ()))
         for led in self._attached.values():
             led.detach(self)
         self._wanted = {}
         self._attached = {}
+        self._early_claims = {}
         self.is_closed = True
         self._unregister(self)
         if self._idle_timer is not None:

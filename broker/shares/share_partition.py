@@ -2,6 +2,7 @@
 
 | from      | to        | when                                                                           |
 | AVAILABLE | ACQUIRED  | a member takes it; its delivery count rises                                    |
+| AVAILABLE | ACQUIRED  | a member claims it, because an earlier leader has delivered it to that member  |
 | AVAILABLE | final     | the log has no record for the group there                                      |
 | AVAILABLE | final     | it was released with a pause, and its copy is in the ladder                    |
 | ACQUIRED  | final     | accepted, or a gap                                                             |
@@ -19,13 +20,22 @@ lets waiting members try again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Final
 
 from ...proto.errors import ErrorCode
 from ...proto.offset_gaps import Gaps, offsets_between
-from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, DeadLetterRange, Demand, LogSlice, Progress
+from .delivery import (
+    Acknowledgement,
+    AcknowledgeType,
+    AcquiredRange,
+    Claim,
+    DeadLetterRange,
+    Demand,
+    LogSlice,
+    Progress,
+)
 from .delivery_rules import DeliveryRules, backoff_ms
 from .isolation import load_of, weight_after_crash, weight_of
 from .record_runs import FINAL, UNDELIVERED, RecordRuns, Run, Status
@@ -71,6 +81,16 @@ class SharePartition:
     def start_offset(self) -> int:
         """Every record below it is final, though this may not be stored yet."""
         return self._records.start_offset
+
+    @property
+    def end_offset(self) -> int:
+        """The state knows nothing of the records from this offset on."""
+        return self._records.end_offset
+
+    @property
+    def end_offset_max(self) -> int:
+        """The highest end offset that `UNFINISHED_MAX` allows now."""
+        return self._records.end_offset + max(self._room(), 0)
 
     @property
     def postponed(self) -> Sequence[Run]:
@@ -152,6 +172,35 @@ class SharePartition:
             if offset >= max(known_offset, self.start_offset) and (count or attempts is None):
                 status = Status(_AVAILABLE, count, weight=weight_of(count, limit)) if count else FINAL
                 self._change(Run(offset, offset, UNDELIVERED), status)
+        return True
+
+    def take_in(self, log: LogSlice, end_offset: int) -> None:
+        """Learns which offsets of a read have records, up to `end_offset`, so that they can be claimed."""
+        end_offset = min(end_offset, log.end_offset, self.end_offset_max)
+        if end_offset > self._records.end_offset:
+            self._records.set(self._records.end_offset, end_offset - 1, UNDELIVERED)
+        self._skip_gaps(log)
+
+    def claim(self, member_id: str, claim: Claim, now_ms: int) -> bool:
+        """Locks a record for the member that got it from an earlier leader. Returns False if the claim is refused.
+
+        A delivery is stored only when it fails. So if the claim is not for the next attempt, its attempt is over.
+        """
+        records = self._records
+        offset = claim.offset
+        if not records.start_offset <= offset < records.end_offset:
+            return False
+        status = records.between(offset, offset)[0].status
+        is_paused = status.due_ms > now_ms or status.is_postponed or status.sequence > self.stored_sequence
+        if status.state is not _AVAILABLE or is_paused or records.counts[_ACQUIRED] >= self.rules.max_record_locks:
+            return False
+        count = status.delivery_count + 1
+        if claim.delivery_count != count:
+            return False
+        due_ms = now_ms + self.rules.lock_duration_ms
+        acquired = Status(_ACQUIRED, count, member_id, due_ms, status.is_suspect, weight=status.weight)
+        records.set(offset, offset, acquired)
+        self._wake_at(due_ms)
         return True
 
     def _room(self) -> int:
@@ -291,10 +340,11 @@ class SharePartition:
             return set()
         return {run.status.member_id for run in self._records.where(_ACQUIRED, lambda status: status.due_ms <= now_ms)}
 
-    def age(self, duration_ms: int, now_ms: int) -> None:
-        """Makes all locks and pauses older, and ends those whose time is then over. Only test clusters do this."""
+    def age(self, duration_ms: int, now_ms: int, spared_members: Collection[str] = ()) -> None:
+        """Makes locks and pauses older, and ends those whose time is then over. Only test clusters do this."""
         for first_offset, last_offset, status in [run for run in self._records.runs if run.status.due_ms]:
-            self._records.set(first_offset, last_offset, status._replace(due_ms=status.due_ms - duration_ms))
+            if status.member_id not in spared_members:
+                self._records.set(first_offset, last_offset, status._replace(due_ms=status.due_ms - duration_ms))
         self._wake_at(now_ms)
         self.expire(now_ms, {member_id: self.holding(member_id)[0] for member_id in self.overdue_members(now_ms)})
 

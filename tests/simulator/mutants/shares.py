@@ -73,6 +73,35 @@ MUTANTS: Final = (
         ("S9",),
         rewrite(ShareMember, "close", ("by_broker or ", "")),
     ),
+    # --- claims --------------------------------------------------------------------------------------------------
+    _mutant(
+        "new_leader_delivers_before_claims",
+        "A new leader serves the waiting members before it looks at the claims.",
+        "Each restart of a leader runs its jobs twice at once.",
+        ("S10",),
+        rewrite(LedPartition, "_decide_claims", ("self.claims.decide(core, now_ms)", "True")),
+    ),
+    _mutant(
+        "early_claims_are_dropped",
+        "A broker forgets the claims that arrive before it has learnt that it leads.",
+        "The jobs of a worker with newer metadata run twice at once.",
+        ("S10",),
+        rewrite(ShareMember, "retry", ("in tuple(self._early_claims):", "in ():")),
+    ),
+    _mutant(
+        "claim_takes_any_record",
+        "A claim is granted whatever the state of its record.",
+        "A stale claim takes the lock of another worker, or revives a finished job.",
+        ("S1", "S2"),
+        rewrite(SharePartition, "claim", ("status.state is not _AVAILABLE or ", "")),
+    ),
+    _mutant(
+        "claim_sets_the_delivery_count",
+        "A leader believes the delivery count of a claim.",
+        "A worker can reset the attempts of a job, or use them up.",
+        ("S4",),
+        rewrite(SharePartition, "claim", ("status.delivery_count + 1", "claim.delivery_count")),
+    ),
     # --- stored state --------------------------------------------------------------------------------------------
     _mutant(
         "accept_confirmed_before_it_is_stored",

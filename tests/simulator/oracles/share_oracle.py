@@ -1,4 +1,4 @@
-"""Rules S1 to S4, and S7 to S9: follows each record of a share group through its deliveries.
+"""Rules S1 to S4, and S7 to S10: follows each record of a share group through its deliveries.
 
 It sees what leaders deliver and which acknowledgements they apply, even if the response is lost, and keeps its own
 account of locks and counts. A record is known by its place and its value, since an unclean election gives offsets out
@@ -10,15 +10,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from klamm.broker.shares.context import ShareContext
-from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, Claim
 from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.fetch_builder import ShareFetchBuilder
 from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.partition_manager import SharePartitionManager
-from klamm.proto.errors import ErrorCode
+from klamm.broker.shares.share_member import ShareMember
+from klamm.broker.shares.share_partition import SharePartition
+from klamm.proto.errors import ErrorCode, KafkaError
+from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records_pb2 import Record
@@ -39,6 +42,7 @@ class Job:
     is_accepted: bool = False  # a leader has applied that; it may not have been stored
     is_archived: bool = False  # the same for a reject, or it has had its last attempt
     final_by: AcknowledgeType | None = None  # a leader has confirmed that
+    last_member_id: str = ""  # who has got it last, from any leader
 
 
 @dataclass
@@ -52,9 +56,21 @@ class Delivery:
     is_free: bool = False  # it has ended in a way that costs no attempt
 
 
+class RunningJob(NamedTuple):
+    """A worker has told a leader that it is working on a record."""
+
+    member: ShareMember
+    leader_epoch: int
+    count: int
+    value: bytes | None
+
+
 def values_of(acquisition: Acquisition) -> dict[int, bytes | None]:
     """The records in the batches, by offset."""
-    data = acquisition.batches
+    return _values_in(acquisition.batches)
+
+
+def _values_in(data: bytes) -> dict[int, bytes | None]:
     return {
         record.offset: record.value
         for position, header in batches(data)
@@ -77,6 +93,12 @@ class ShareOracle:
         self.delivery_count = 0
         self._resetting: set[int] = set()
         self._has_seen_reset = False
+        self._running: dict[tuple[ShareContext, int, int, str], RunningJob] = {}  # with partition, offset and member
+        self._readable_ends: defaultdict[int, int] = defaultdict(int)  # the highest so far, by partition
+        self._deciding: LedPartition | None = None
+        self.granted_claims = 0
+        hooks.around(LedPartition, "_decide_claims", self._decide_claims)
+        hooks.after(SharePartition, "claim", self._claim_decided)
         hooks.after(ShareFetchBuilder, "take_from", self._acquired)
         hooks.around(LedPartition, "acknowledge", self._acknowledge)
         hooks.after(LedPartition, "acknowledge_held", self._excused)
@@ -98,6 +120,7 @@ class ShareOracle:
             return
         number, member_id, now_ms = led.name.partition, builder._demand.member_id, self._now_ms()
         deliveries, values = self._epochs[number, led.state.state_epoch], values_of(acquisition)
+        self._readable_ends[number] = max(self._readable_ends[number], led.reader.end_offset)
         if number not in self._sessions.get((led._context, member_id), ()):
             self._report("S8", f"{member_id} got records of partition {number}, which is not in its session")
         for first_offset, last_offset, count in acquisition.ranges:
@@ -105,12 +128,18 @@ class ShareOracle:
                 name = number, offset, values.get(offset)
                 job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
                 self._check(job, deliveries.get(offset), member_id, count)
+                self._check_not_running(job, led, count)
+                job.last_member_id = member_id
                 deliveries[offset] = Delivery(
                     job, led._context, member_id, count, now_ms + self._rules.lock_duration_ms
                 )
                 job.next_count = count
                 job.is_archived |= count >= self._rules.delivery_count_limit
                 self.delivery_count += 1
+        self._check_locks(number, deliveries)
+
+    def _check_locks(self, number: int, deliveries: Mapping[int, Delivery]) -> None:
+        now_ms = self._now_ms()
         locks = sum(not each.has_ended and each.due_ms > now_ms for each in deliveries.values())
         if locks > self._rules.max_record_locks:
             self._report("S4", f"partition {number} has {locks} locks, but the limit is {self._rules.max_record_locks}")
@@ -128,6 +157,61 @@ class ShareOracle:
             self._report("S9", f"{event}, though {earlier.member_id} had not failed at it")
         elif not job.next_count <= count <= self._rules.delivery_count_limit:
             self._report("S4", f"{event}, not from {job.next_count} to {self._rules.delivery_count_limit}")
+
+    # --- claims ----------------------------------------------------------------------------------------------
+
+    def claimed(self, member: ShareMember, number: int, leader_epoch: int, jobs: Mapping[Claim, bytes | None]) -> None:
+        """A worker's honest claims have reached a broker. `jobs` has the values of their records."""
+        for claim, value in jobs.items():
+            running = RunningJob(member, leader_epoch, claim.delivery_count, value)
+            self._running[member._context, number, claim.offset, member.member_id] = running
+
+    def _check_not_running(self, job: Job, led: LedPartition, count: int) -> None:
+        """A leader must not repeat an attempt whose worker is alive and connected, and has claimed it."""
+        number, offset, value = job.name
+        running = self._running.get((led._context, number, offset, job.last_member_id))
+        if running is not None and not running.member.is_closed and running[1:] == (led.leader_epoch, count, value):
+            self._report("S10", f"{job.name} was delivered again while {job.last_member_id} was working on it")
+
+    def _decide_claims(self, decide: Callable[..., bool], led: LedPartition, now_ms: int) -> bool:
+        self._deciding = led
+        return decide(led, now_ms)
+
+    def _claim_decided(self, is_granted: bool, core: SharePartition, member_id: str, claim: Claim, now_ms: int) -> None:
+        led = self._deciding
+        assert led is not None
+        number = led.name.partition
+        key = led._context, number, claim.offset, member_id
+        if not is_granted:
+            if core.progress(0, now_ms).in_work >= self._rules.max_record_locks:  # the only excuse
+                self._running.pop(key, None)
+            return
+        running = self._running.pop(key, None)  # from now on, rule S1 protects the job
+        value = _value_at(led, claim.offset)
+        if running is not None and running.count == claim.delivery_count:
+            if value not in (None, running.value):
+                self._report("S10", f"{member_id} works on {running.value!r}, and got the lock of {value!r}")
+            value = running.value
+        name = number, claim.offset, value
+        job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
+        deliveries = self._epochs[number, led.state.state_epoch]
+        count = core._records.between(claim.offset, claim.offset)[0].status.delivery_count
+        self._check_grant(job, led, member_id, count)
+        deliveries[claim.offset] = Delivery(job, led._context, member_id, count, now_ms + self._rules.lock_duration_ms)
+        job.last_member_id = member_id
+        job.is_archived |= count >= self._rules.delivery_count_limit
+        self.granted_claims += 1
+        self._check_locks(number, deliveries)
+
+    def _check_grant(self, job: Job, led: LedPartition, member_id: str, count: int) -> None:
+        """A claim gets no more than a fetch could."""
+        number, offset, _ = job.name
+        state_epoch = led.state.state_epoch
+        if offset >= max(self._readable_ends[number], led.reader.end_offset):
+            self._report("S10", f"{member_id} got the lock of {job.name}, which may not be read yet")
+        # A claim delivers nothing, so a leader that was replaced may grant it without a lease.
+        if not any(it and key[0] == number and key[1] > state_epoch for key, it in self._epochs.items()):
+            self._check(job, self._epochs[number, state_epoch].get(offset), member_id, count)
 
     # --- acknowledgements ------------------------------------------------------------------------------------
 
@@ -223,6 +307,15 @@ class ShareOracle:
     @staticmethod
     def _needs_letter(job: Job) -> bool:
         return job.final_by is AcknowledgeType.REJECT or not job.is_accepted
+
+
+def _value_at(led: LedPartition, offset: int) -> bytes | None:
+    """None if the record is damaged or gone."""
+    log = led.partition.log
+    try:
+        return _values_in(log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)).get(offset)
+    except KafkaError:
+        return None
 
 
 def _name_of(record: Record) -> tuple[int, int, bytes | None]:

@@ -18,7 +18,7 @@ from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
 
 RULES = {*range(52), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
-RULES |= {f"S{number}" for number in range(1, 10)} | {f"D{number}" for number in range(1, 6)}
+RULES |= {f"S{number}" for number in range(1, 12)} | {f"D{number}" for number in range(1, 6)}
 RULES |= {f"B{number}" for number in range(1, 15)}
 
 

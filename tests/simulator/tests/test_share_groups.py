@@ -12,6 +12,10 @@ def test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged(s
     assert any(job.final_by is not None for job in world.oracle.jobs.values())
 
 
+def test_s10_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
+    assert any(play(seed).oracle.granted_claims for seed in range(20))
+
+
 def test_a_seed_gives_the_same_history_each_time() -> None:
     first, second = play(0), play(0)
     assert (first.story, first.oracle.jobs) == (second.story, second.oracle.jobs)

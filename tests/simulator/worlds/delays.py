@@ -70,6 +70,7 @@ class DelayWorld(ShareWorld):
     """Checks rules D1 to D5 besides those of share groups."""
 
     moved_topics = (INBOX, INBOX, LADDER, LADDER, LADDER, JOBS, JOBS)
+    has_long_jobs = False
     release_delays_ms = (0, 0, 0, 0, 10, 150, 450, 1_800)
     strikes = {**ShareWorld.strikes, **{each.__name__: each for each in (restart, refuse_jobs, fast_clock)}}  # noqa: RUF012
 

@@ -45,7 +45,7 @@ async def produce(world: ShareWorld, random: Random) -> None:
         )
 
 
-class _Session(NamedTuple):
+class Session(NamedTuple):
     broker_id: BrokerId
     process: int
     member: ShareMember
@@ -60,7 +60,7 @@ class Member:
         self.random = random
         self.connection = world.new_connection()
         self._epoch = 0
-        self._sessions: list[_Session] = []  # open ones, even if the response was lost
+        self._sessions: list[Session] = []  # open ones, even if the response was lost
 
     async def run(self) -> None:
         """Works until it is cancelled, which is like a crash: its connections close."""
@@ -107,7 +107,7 @@ class Member:
                 self._change(session, random.sample(numbers, random.choice((1, len(numbers)))))
         self._disconnect(by_broker=random.random() < 0.3)
 
-    async def _take_turn(self, session: _Session) -> bool:
+    async def _take_turn(self, session: Session) -> bool:
         """Fetches, and decides on what it got. False if the session is of no more use."""
         random = self.random
         limits = FetchLimits(random.choice((1, 3, 50)), random.random() < 0.5, random.choice((1, 10_000)), 1, _WAIT_MS)
@@ -117,7 +117,7 @@ class Member:
                 await self._decide(session, acquisition)
         return not any(each.error for each in got or ()) and self._is_open(session)
 
-    async def _decide(self, session: _Session, acquisition: Acquisition) -> None:
+    async def _decide(self, session: Session, acquisition: Acquisition) -> None:
         random, lock_s = self.random, self.world.rules.lock_duration_ms / 1000
         if random.random() < 0.1:
             await asyncio.sleep(0.6 * lock_s)
@@ -157,7 +157,7 @@ class Member:
 
     # --- at the leader ---------------------------------------------------------------------------------------
 
-    async def open(self, numbers: Collection[int], broker: ShareBroker) -> _Session:
+    async def open(self, numbers: Collection[int], broker: ShareBroker) -> Session:
         opened = []
         self.world.oracle.change_session(
             broker.share_manager,
@@ -166,12 +166,12 @@ class Member:
             lambda: opened.append(broker.share_manager.open(GROUP, self.member_id)),
         )
         assert isinstance(opened[0], ShareMember)
-        self._sessions.append(session := _Session(broker.broker_id, broker.process, opened[0]))
+        self._sessions.append(session := Session(broker.broker_id, broker.process, opened[0]))
         self._change(session, numbers)
         return session
 
     async def acknowledge(
-        self, session: _Session, partition: TopicIdPartition, given: Sequence[Acknowledgement], _: ShareBroker
+        self, session: Session, partition: TopicIdPartition, given: Sequence[Acknowledgement], _: ShareBroker
     ) -> bool:
         oracle = self.world.oracle
         applied = oracle.applied = []  # the leader applies them before it awaits anything
@@ -180,10 +180,10 @@ class Member:
             oracle.confirmed(applied)
         return True
 
-    def _is_open(self, session: _Session) -> bool:
+    def _is_open(self, session: Session) -> bool:
         return not session.member.is_closed and self.world.brokers[session.broker_id].process == session.process
 
-    def _change(self, session: _Session, numbers: Collection[int]) -> None:
+    def _change(self, session: Session, numbers: Collection[int]) -> None:
         if self._is_open(session):
             names = {place.partition: self.world.name_of(place) for place in self.world.outputs}
             added = [name for number, name in names.items() if number in numbers]

@@ -35,6 +35,7 @@ from simulator.oracles.transactions.listening import STATE_TOPIC
 from simulator.worlds.share_broker import ShareBroker
 from simulator.worlds.share_clients import DEAD_LETTERS, GROUP, JOBS, Member, produce
 from simulator.worlds.share_faults import STRIKES
+from simulator.worlds.share_workers import Worker
 from simulator.worlds.transaction_clients import SOURCE
 from simulator.worlds.transactions import TransactionWorld, play_in
 
@@ -57,6 +58,7 @@ class ShareWorld(TransactionWorld):
     strikes = STRIKES
     faults: tuple[str, ...] = FAULTS
     release_delays_ms: tuple[int, ...] = ()
+    has_long_jobs = True
 
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
         super().__init__(loop, random)
@@ -96,11 +98,11 @@ class ShareWorld(TransactionWorld):
 
     # --- clients ---------------------------------------------------------------------------------------------
 
-    def new_member(self) -> Member:
-        return Member(self, f"m{next(self._member_numbers)}", Random(self.random.getrandbits(32)))
+    def new_member(self, kind: type[Member] = Member) -> Member:
+        return kind(self, f"m{next(self._member_numbers)}", Random(self.random.getrandbits(32)))
 
-    def start_member(self) -> None:
-        member = self.new_member()
+    def start_member(self, kind: type[Member] = Member) -> None:
+        member = self.new_member(kind)
         self.members[task := asyncio.create_task(member.run(), name=member.member_id)] = member
         self._tasks.append(task)
 
@@ -172,6 +174,8 @@ class ShareWorld(TransactionWorld):
             self.check()
         for _ in range(random.choice((1, 2, 3))):
             self.start_member()
+        for _ in range(random.choice((0, 1, 2)) if self.has_long_jobs else 0):
+            self.start_member(Worker)
         ends_s = self.loop.time() + _PLAYED_S_MAX
         while (self.append_count < appends and self.loop.time() < ends_s) or not self._faults_have_ended():
             await asyncio.sleep(0.05)

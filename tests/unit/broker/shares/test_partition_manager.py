@@ -508,7 +508,7 @@ async def test_the_metrics_count_members_and_records(it: ShareLeader) -> None:
     await take(member)
     await waits()
     values = [[sample.value for sample in family.samples] for family in share_families(it.share_manager)]
-    assert values == [[1], [1], [0, 3, 1, 0, 0, 0], [2], [0]]
+    assert values == [[1], [1], [0, 3, 1, 0, 0, 0], [2], [0, 0], [0]]
 
 
 @with_share_leader()

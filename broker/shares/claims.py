@@ -1,0 +1,94 @@
+"""The claims of members to records that an earlier leader has delivered to them (rule S10).
+
+Locks are not stored, so a new leader learns from the members which records they are working on. It waits for a lease
+before it delivers anything, and grants the claims that have arrived by then first. A later claim is granted too, if its
+record is still available.
+
+A claim may be stale or forged. So it gets no more than a fetch could: a record that may be read and is available, with
+the delivery count that this leader has computed, within the limit of locks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from ..bucket.downloading import BROKER
+from .delivery import Claim
+from .fetch_builder import with_copies
+from .share_reader import READ_BYTES_MAX, Read
+
+if TYPE_CHECKING:
+    from ..replication.partition import Partition
+    from .context import ShareContext
+    from .led_partition import AttachedMember
+    from .share_partition import SharePartition
+    from .share_reader import ShareReader
+
+
+class Claims:
+    """The undecided claims in one share partition."""
+
+    def __init__(self, context: ShareContext, group_id: str, partition: Partition, reader: ShareReader) -> None:
+        self._context = context
+        self._group_id = group_id
+        self._partition = partition
+        self._reader = reader
+        self._undecided: dict[AttachedMember, dict[int, Claim]] = {}  # by offset
+
+    def __bool__(self) -> bool:
+        return bool(self._undecided)
+
+    def set(self, member: AttachedMember, claims: Iterable[Claim]) -> None:
+        """Replaces the member's undecided claims. No member can hold more records than the partition has locks."""
+        count_max = self._context.settings(self._group_id).share_partition_max_record_locks
+        self._undecided[member] = {claim.offset: claim for claim in islice(claims, count_max)}
+
+    def forget(self, member: AttachedMember) -> None:
+        self._undecided.pop(member, None)
+
+    def is_undecided(self, member: AttachedMember, offset: int) -> bool:
+        return offset in self._undecided.get(member, ())
+
+    def decide(self, core: SharePartition, now_ms: int) -> bool:
+        """Grants or refuses the claims, except those whose records cannot be read yet.
+
+        Returns False if it must be called again before anything is delivered. Each call reads the log only once, so
+        that other clients are served in between.
+        """
+        core.advance_log_start(self._partition.start_offset, self._partition.gaps)
+        unread_offsets = []
+        for member, claims in tuple(self._undecided.items()):
+            for claim in tuple(claims.values()):
+                is_plausible = self._is_in_log(claim) and claim.offset < core.end_offset_max
+                if is_plausible and claim.offset >= core.end_offset:
+                    unread_offsets.append(claim.offset)
+                    continue
+                del claims[claim.offset]
+                if is_plausible and core.claim(member.member_id, claim, now_ms):
+                    member.held += 1
+                    self._context.granted_claims += 1
+                else:
+                    self._context.refused_claims += 1
+            if not claims:
+                del self._undecided[member]
+        return not unread_offsets or not self._read_on(core, max(unread_offsets) + 1)
+
+    def _is_in_log(self, claim: Claim) -> bool:
+        """Returns False also if an unclean election has given the offset to another record."""
+        log = self._partition.log
+        return claim.offset < log.log_end_offset and log.epoch_cache.epoch_for_offset(claim.offset) == claim.batch_epoch
+
+    def _read_on(self, core: SharePartition, end_offset: int) -> bool:
+        """Reads records that the state does not know yet, and returns True if there were any.
+
+        Only the log shows which offsets have no job for this group, and how often a copy from the ladder has failed.
+        """
+        offset = core.end_offset
+        if offset >= self._reader.end_offset:  # a new leader's high watermark may lag
+            return False
+        read = self._reader.read(offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True)
+        if isinstance(read, Read):
+            core.take_in(with_copies(core, read, self._group_id), end_offset)
+        return core.end_offset > offset
