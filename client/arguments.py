@@ -192,7 +192,9 @@ class ShareConsumerArguments(_ReaderArguments[V, K], total=False):
     in a background thread, and must not block.
     """
     job_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
-    """A job that takes longer is released, and counts as lost. The work itself is not interrupted."""
+    """A job that takes longer is released, and counts as lost. The work itself is not interrupted. If it holds the
+    GIL, the broker stops renewing the job's lock, so the job comes back up to one lock duration later.
+    """
     max_prefetch: Annotated[int, _integer(500)]
     """The most jobs that are prefetched, which happens only while jobs take a few milliseconds. 0: none."""
 

@@ -212,7 +212,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
 class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """A `ShareConsumer` for asyncio. Several tasks may loop over it at once, with `async for`.
 
-    Its connection is in a background thread, so locks are renewed even while a job blocks the event loop.
+    Its connection is in a background thread, so outcomes are sent even while a job blocks the event loop.
 
     Example:
 

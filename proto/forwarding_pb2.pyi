@@ -93,6 +93,7 @@ class ForwardedRequest(_message.Message):
         BROKER_ID_FIELD_NUMBER: _builtins.int
         GENERATION_FIELD_NUMBER: _builtins.int
         KEPT_FIELD_NUMBER: _builtins.int
+        RENEWS_LOCKS_FIELD_NUMBER: _builtins.int
         group_id: _builtins.str
         member_id: _builtins.str
         session_id: _builtins.str
@@ -103,11 +104,15 @@ class ForwardedRequest(_message.Message):
         """which has the client's stream"""
         generation: _builtins.int
         """of that stream; 0 if it cannot be resumed"""
+        renews_locks: _builtins.bool
+        """the broker that has the stream does, so moving a test cluster's time does not end them"""
         @_builtins.property
         def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedPartition]: ...
         @_builtins.property
         def kept(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedAcknowledgement]:
-            """of the jobs of the member's earlier session; the others are returned"""
+            """The jobs that the client has. The other jobs of the member's earlier session are returned. Those with a claim are
+            locked for the member if an earlier leader has delivered them.
+            """
 
         def __init__(
             self,
@@ -120,10 +125,11 @@ class ForwardedRequest(_message.Message):
             broker_id: _builtins.int = ...,
             generation: _builtins.int = ...,
             kept: _abc.Iterable[Global___ForwardedAcknowledgement] | None = ...,
+            renews_locks: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "generation", b"generation", "group_id", b"group_id", "kept", b"kept", "member_id", b"member_id", "partitions", b"partitions", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "generation", b"generation", "group_id", b"group_id", "kept", b"kept", "member_id", b"member_id", "partitions", b"partitions", "renews_locks", b"renews_locks", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -401,19 +407,23 @@ class ForwardedPartition(_message.Message):
     TOPIC_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
     partition: _builtins.int
+    leader_epoch: _builtins.int
+    """in OpenSession: the claims wait until the leader has reached this epoch"""
     def __init__(
         self,
         *,
         topic: _builtins.str = ...,
         topic_id: _builtins.bytes = ...,
         partition: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -553,12 +563,15 @@ class ForwardedAcknowledgement(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
+    CLAIM_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
     outcome: _records_pb2.Outcome.ValueType
     reason: _builtins.str
     delay_ms: _builtins.int
+    claim: _builtins.bytes
+    """in `kept`: that of the Job"""
     def __init__(
         self,
         *,
@@ -568,10 +581,11 @@ class ForwardedAcknowledgement(_message.Message):
         outcome: _records_pb2.Outcome.ValueType = ...,
         reason: _builtins.str = ...,
         delay_ms: _builtins.int = ...,
+        claim: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "offset", b"offset", "outcome", b"outcome", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "delay_ms", b"delay_ms", "offset", b"offset", "outcome", b"outcome", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

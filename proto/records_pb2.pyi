@@ -441,14 +441,22 @@ class Subscription(_message.Message):
     RESUME_KEY_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
+    RENEW_LOCKS_FIELD_NUMBER: _builtins.int
+    RENEW_FOR_MS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     client_id: _builtins.str
     """for quotas, and for those who look at the group"""
     resume_key: _builtins.str
     """To keep your jobs when the broker ends the stream, choose a random key and generation 1. Then open the next stream
-    with the same key, a higher generation, and the id, topic, partition and offset of each job that you still have.
+    with the same key, a higher generation, and the id, claim, topic, partition and offset of each job that you still have.
     """
     generation: _builtins.int
+    renew_locks: _builtins.bool
+    """The broker renews the locks of your jobs for as long as the stream lasts, so you need not send RENEW. If it finds
+    that a job has lost its lock, it sends a result with the outcome RENEW and an error.
+    """
+    renew_for_ms: _builtins.int
+    """with renew_locks: a job's lock is renewed for no longer than this; 0: no limit"""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -462,10 +470,12 @@ class Subscription(_message.Message):
         resume_key: _builtins.str = ...,
         generation: _builtins.int = ...,
         held: _abc.Iterable[Global___Job] | None = ...,
+        renew_locks: _builtins.bool = ...,
+        renew_for_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "generation", b"generation", "group", b"group", "held", b"held", "resume_key", b"resume_key", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "generation", b"generation", "group", b"group", "held", b"held", "renew_for_ms", b"renew_for_ms", "renew_locks", b"renew_locks", "resume_key", b"resume_key", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -548,15 +558,19 @@ class Joined(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     MEMBER_ID_FIELD_NUMBER: _builtins.int
+    RENEWS_LOCKS_FIELD_NUMBER: _builtins.int
     member_id: _builtins.str
+    renews_locks: _builtins.bool
+    """false if you have not asked for that, or if the broker is too old"""
     def __init__(
         self,
         *,
         member_id: _builtins.str = ...,
+        renews_locks: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["member_id", b"member_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member_id", b"member_id", "renews_locks", b"renews_locks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -571,6 +585,7 @@ class Job(_message.Message):
     DELIVERY_COUNT_FIELD_NUMBER: _builtins.int
     LOCK_DURATION_MS_FIELD_NUMBER: _builtins.int
     IS_LAST_ATTEMPT_FIELD_NUMBER: _builtins.int
+    CLAIM_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """1 for the first job of the stream, then one more each time"""
     delivery_count: _builtins.int
@@ -579,6 +594,8 @@ class Job(_message.Message):
     """after this time without an acknowledgement it goes to another member"""
     is_last_attempt: _builtins.bool
     """begin it at once or RETURN it: if you die while it waits, it is never done"""
+    claim: _builtins.bytes
+    """opaque; in Subscription.held, it lets the job keep its lock when its partition has a new leader"""
     @_builtins.property
     def record(self) -> Global___Record: ...
     def __init__(
@@ -589,10 +606,11 @@ class Job(_message.Message):
         delivery_count: _builtins.int = ...,
         lock_duration_ms: _builtins.int = ...,
         is_last_attempt: _builtins.bool = ...,
+        claim: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_count", b"delivery_count", "id", b"id", "is_last_attempt", b"is_last_attempt", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "delivery_count", b"delivery_count", "id", b"id", "is_last_attempt", b"is_last_attempt", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,10 +1,17 @@
-"""The jobs that one stream has sent, and their acknowledgements."""
+"""The jobs that one stream has sent, their acknowledgements, and the renewal of their locks.
+
+A job belongs to its partition, and not to the leader that has delivered it. After an election, its claim and its
+acknowledgements go to the new leader (rule S10).
+"""
 
 from __future__ import annotations
 
+import asyncio
+import math
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from ...proto import records_pb2
@@ -12,22 +19,26 @@ from ...proto.delays import DELAY_MS_MAX
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
-from .job_source import JobSource
+from ..peers.routing import Retries
+from .job_claim import CLAIM_BYTES
+from .job_source import ACKNOWLEDGE_MS, JobSource
 from .outbox import Outbox
 
 HELD_MAX: Final = 100_000
 """Beyond this the oldest job is forgotten. Only a client that never acknowledges has this many."""
 REASON_LENGTH_MAX: Final = 1_000
 _OUTCOMES: Final = frozenset(records_pb2.Outcome.values()) - {records_pb2.OUTCOME_UNSPECIFIED}
-_LOCKS_ARE_GONE: Final = frozenset(
-    {
-        ErrorCode.NETWORK_EXCEPTION,
-        ErrorCode.NOT_LEADER_OR_FOLLOWER,
-        ErrorCode.SHARE_SESSION_NOT_FOUND,
-        ErrorCode.INVALID_REQUEST,
-    }
+_LEADER_IS_MOVING: Final = frozenset(
+    {ErrorCode.NETWORK_EXCEPTION, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.SHARE_SESSION_NOT_FOUND}
 )
+"""After these errors, an acknowledgement is sent again, to whichever broker leads by then."""
+_LOCKS_ARE_GONE: Final = _LEADER_IS_MOVING | {ErrorCode.INVALID_REQUEST}
 """A client must not mistake these for retriable errors. The last is from a leader that never delivered the job."""
+_RENEWALS_PER_LOCK: Final = 3
+"""So one renewal may fail, and the next is still in time."""
+_CHECK_SECONDS_MAX: Final = 1.0
+"""The longest time between two looks for locks that are due."""
+_LOST: Final = "the job's lock has ended, so it may go to another member"
 _NOT_HELD: Final = "this stream holds no such job: it was acknowledged before, or its lock has ended"
 _NO_LADDER: Final = (
     "{topic!r} is compacted, or has no delays yet. Set them up with `klamm queues setup QUEUE --topic {topic}`"
@@ -43,9 +54,16 @@ class _Place(NamedTuple):
     offset: int
 
 
-class _Held(NamedTuple):
-    source: JobSource
+@dataclass(slots=True)
+class _Held:
     record: _Place
+    claim: bytes  # empty if the job must not be claimed at a new leader
+    sent_s: float  # by the event loop's clock, like the next
+    renew_at_s: float  # infinite if its lock is not renewed any more
+    has_outcome: bool = False
+
+
+_Entry = tuple[Acknowledgement, _Held]
 
 
 class HeldJobs:
@@ -57,29 +75,46 @@ class HeldJobs:
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         timed: Timed,
         retry_refusal: Callable[[str], str | None],
+        source_of: Callable[[str, int], JobSource | None],
     ) -> None:
-        """Creates an empty list. `retry_refusal` says why the group may not delay the jobs of a topic."""
+        """Creates an empty list.
+
+        `retry_refusal` says why the group may not delay the jobs of a topic. `source_of` finds a partition's leader.
+        """
         self._retry_refusal = retry_refusal
+        self._source_of = source_of
         self._timed = timed
         self._outbox = outbox
         self._spawn = spawn
+        self._now_s = asyncio.get_running_loop().time
         self._last_id = 0
         self._held: OrderedDict[int, _Held] = OrderedDict()
         self._ids: dict[_Place, int] = {}
 
-    def add(self, source: JobSource, job: Job) -> None:
+    def add(self, job: Job) -> None:
         """Gives the job its id, unless it has one from an earlier stream."""
         record = _record_of(job)
+        now_s = self._now_s()
+        # The lock of a job from an earlier stream may be about to end.
+        renew_at_s = now_s if job.id else now_s + job.lock_duration_ms / 1000 / _RENEWALS_PER_LOCK
         self._forget(self._ids.get(record, 0))
         self._forget(job.id)
         if len(self._held) >= HELD_MAX:
             self._forget(next(iter(self._held)))
         job.id = self._ids[record] = job.id or self._last_id + 1
         self._last_id = max(self._last_id, job.id)
-        self._held[job.id] = _Held(source, record)
+        self._held[job.id] = _Held(record, job.claim[:CLAIM_BYTES], now_s, renew_at_s)
 
-    def taken_from(self, source: JobSource) -> list[ForwardedAcknowledgement]:
-        return [ForwardedAcknowledgement(**job.record._asdict()) for job in self._held.values() if job.source is source]
+    def led_by(self, source: JobSource) -> list[ForwardedAcknowledgement]:
+        """Returns the jobs in the partitions of one leader, with their claims."""
+        return [
+            ForwardedAcknowledgement(**held.record._asdict(), claim=held.claim)
+            for held in self._held.values()
+            if self._source_for(held) is source
+        ]
+
+    def _source_for(self, held: _Held) -> JobSource | None:
+        return self._source_of(held.record.topic, held.record.partition)
 
     def _forget(self, job_id: int) -> None:
         if (held := self._held.pop(job_id, None)) is not None:
@@ -89,69 +124,147 @@ class HeldJobs:
         """Gives back jobs that have ids, but were never sent."""
         by_source = defaultdict(list)
         for job in jobs:
-            if job.id in self._held:
-                by_source[self._held[job.id].source].append(job)
+            if job.id in self._held and (source := self._source_for(self._held[job.id])) is not None:
+                by_source[source].append(job)
+            self._forget(job.id)
         for source, unsent in by_source.items():
             source.give_back(unsent)
+
+    # --- acknowledgements ------------------------------------------------------------------------------------
 
     def acknowledge(self, acknowledgements: Sequence[Acknowledgement]) -> None:
         """Applies the acknowledgements. Each gets one result in the outbox."""
         self._outbox.expect_results(len(acknowledgements))
-        by_source = defaultdict(list)
+        entries = []
         for acknowledgement in acknowledgements:
             held = self._held.get(acknowledgement.job_id)
-            if acknowledgement.outcome not in _OUTCOMES:
+            outcome = acknowledgement.outcome
+            delay_ms_max = DELAY_MS_MAX if outcome == records_pb2.RELEASE else 0
+            if outcome not in _OUTCOMES:
                 self._report(
                     acknowledgement, ErrorCode.INVALID_REQUEST, "the acknowledgement has no outcome, such as ACCEPT"
                 )
-            elif (
-                not 0
-                <= acknowledgement.delay_ms
-                <= (DELAY_MS_MAX if acknowledgement.outcome == records_pb2.RELEASE else 0)
-            ):
+            elif not 0 <= acknowledgement.delay_ms <= delay_ms_max:
                 self._report(
                     acknowledgement, ErrorCode.INVALID_REQUEST, "only RELEASE takes delay_ms, from 0 to 366 days"
                 )
             elif held is None:
                 self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
             else:
-                by_source[held.source].append((acknowledgement, held.record))
-        for source, entries in by_source.items():
-            self._spawn(self._send(source, entries))
+                held.has_outcome |= outcome != records_pb2.RENEW
+                if outcome == records_pb2.RETURN:  # another member may get the same attempt, and must win its claim
+                    held.claim = b""
+                entries.append((acknowledgement, held))
+        self._send_all(entries, Retries(ACKNOWLEDGE_MS))
 
-    async def _send(self, source: JobSource, entries: Sequence[tuple[Acknowledgement, _Place]]) -> None:
-        request = ForwardedRequest()
-        for acknowledgement, (topic, partition, offset) in entries:
-            request.acknowledge.acknowledgements.add(
-                topic=topic,
-                partition=partition,
-                offset=offset,
-                outcome=acknowledgement.outcome,
-                reason=acknowledgement.reason[:REASON_LENGTH_MAX],
-                delay_ms=acknowledgement.delay_ms,
-            )
-        try:
-            with self._timed():
-                errors = [ErrorCode.of(code) for code in await source.acknowledge(request)]
-        except KafkaError as failure:
-            errors = [failure.error_code] * len(entries)
-        for (acknowledgement, place), error in zip(entries, errors, strict=True):
-            if acknowledgement.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
-                self._forget(acknowledgement.job_id)  # not earlier, because a new session must keep its lock
-            if error in _LOCKS_ARE_GONE:
-                self._report(
-                    acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader"
-                )
-            elif error is ErrorCode.INVALID_TOPIC_EXCEPTION:
-                reason = self._retry_refusal(place.topic) or _NO_LADDER.format(topic=place.topic)
-                self._report(acknowledgement, error, f"the delay is refused: {reason}")
+    def _send_all(self, entries: Iterable[_Entry], retries: Retries) -> None:
+        for source, of_source in self._by_source(entries).items():
+            self._spawn(self._send(source, of_source, retries))
+
+    def _by_source(self, entries: Iterable[_Entry]) -> dict[JobSource | None, list[_Entry]]:
+        by_source = defaultdict(list)
+        for entry in entries:
+            by_source[self._source_for(entry[1])].append(entry)
+        return by_source
+
+    async def _send(self, source: JobSource | None, entries: Sequence[_Entry], retries: Retries) -> None:
+        with self._timed():
+            errors = await _ask(source, entries, retries.left_ms)
+        unanswered = []
+        for entry, error in zip(entries, errors, strict=True):
+            if error in _LEADER_IS_MOVING and retries.has_time_left:
+                unanswered.append(entry)
             else:
-                self._report(acknowledgement, error, _message_of(error, place.topic))
+                self._finish(*entry, error)
+        if unanswered:
+            await retries.pause()
+            self._send_all(unanswered, retries)
+
+    def _finish(self, acknowledgement: Acknowledgement, held: _Held, error: ErrorCode) -> None:
+        if acknowledgement.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
+            self._forget(acknowledgement.job_id)  # not earlier, because a new session must keep its lock
+        topic = held.record.topic
+        if error in _LOCKS_ARE_GONE:
+            self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader")
+        elif error is ErrorCode.INVALID_TOPIC_EXCEPTION:
+            reason = self._retry_refusal(topic) or _NO_LADDER.format(topic=topic)
+            self._report(acknowledgement, error, f"the delay is refused: {reason}")
+        else:
+            self._report(acknowledgement, error, _message_of(error, topic))
 
     def _report(self, asked: Acknowledgement, error: ErrorCode, message: str) -> None:
         self._outbox.add_result(
             AcknowledgementResult(job_id=asked.job_id, outcome=asked.outcome, error_code=error, error_message=message)
         )
+
+    # --- renewals --------------------------------------------------------------------------------------------
+
+    async def renew_locks(
+        self, lock_duration_ms: Callable[[], int], renew_for_ms: int, check_client: Callable[[], None]
+    ) -> None:
+        """Renews the locks until it is cancelled, but each only for `renew_for_ms`, unless that is 0 (rule S11).
+
+        The leader sees ordinary renewals, so it may be of an older version.
+
+        :raises KafkaError, LoginError: from `check_client`
+        """
+        renew_for_s = renew_for_ms / 1000 if renew_for_ms > 0 else math.inf
+        while True:
+            interval_s = lock_duration_ms() / 1000 / _RENEWALS_PER_LOCK
+            pause_s = min(interval_s / 3, _CHECK_SECONDS_MAX)
+            now_s = self._now_s()
+            due = []
+            for job_id, held in self._held.items():
+                if held.renew_at_s > now_s + pause_s:
+                    continue
+                if now_s - held.sent_s > renew_for_s:
+                    _give_up(held)
+                else:
+                    held.renew_at_s = now_s + interval_s
+                    due.append((Acknowledgement(job_id=job_id, outcome=records_pb2.RENEW), held))
+            for source, entries in self._by_source(due).items():
+                check_client()
+                self._spawn(self._renew(source, entries))
+            await asyncio.sleep(pause_s)
+
+    async def _renew(self, source: JobSource | None, entries: Sequence[_Entry]) -> None:
+        errors = await _ask(source, entries, ACKNOWLEDGE_MS)
+        for (renewal, held), error in zip(entries, errors, strict=True):
+            if not error or held.renew_at_s == math.inf:
+                continue
+            if error not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
+                held.renew_at_s = self._now_s()
+            elif not held.has_outcome:  # otherwise the client gets the result of that outcome
+                _give_up(held)
+                self._outbox.expect_results(1)
+                self._report(renewal, ErrorCode.INVALID_RECORD_STATE, _LOST)
+
+
+def _give_up(held: _Held) -> None:
+    """Lets the job's lock run out. Until then, the client can still acknowledge it."""
+    held.renew_at_s = math.inf
+    held.claim = b""
+
+
+async def _ask(source: JobSource | None, entries: Sequence[_Entry], timeout_ms: int) -> list[ErrorCode]:
+    """Sends acknowledgements to their leader once, and returns an error code for each."""
+    if source is None:
+        return [ErrorCode.NOT_LEADER_OR_FOLLOWER] * len(entries)
+    request = ForwardedRequest()
+    for acknowledgement, held in entries:
+        topic, partition, offset = held.record
+        request.acknowledge.acknowledgements.add(
+            topic=topic,
+            partition=partition,
+            offset=offset,
+            outcome=acknowledgement.outcome,
+            reason=acknowledgement.reason[:REASON_LENGTH_MAX],
+            delay_ms=acknowledgement.delay_ms,
+        )
+    try:
+        return [ErrorCode.of(code) for code in await source.acknowledge(request, timeout_ms)]
+    except KafkaError as failure:
+        return [failure.error_code] * len(entries)
 
 
 def _message_of(error: ErrorCode, topic: str) -> str:

@@ -12,13 +12,13 @@ import uuid
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
-from ...proto.errors import ErrorCode, KafkaError, NetworkError, RequestTimedOutError, ShareSessionNotFoundError
+from ...proto.errors import ErrorCode, KafkaError, RequestTimedOutError, ShareSessionNotFoundError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId
 from ...proto.records_pb2 import RETURN, Job
 from ..peers.forwarder import requester_message
 from ..peers.links import Link, Links, ask
-from ..peers.routing import Backoff, Retries
+from ..peers.routing import Backoff
 from .caller import Caller
 from .memory import RESPONSE_BYTES, reserved
 from .outbox import Outbox
@@ -28,7 +28,7 @@ TAKE_MAX: Final = 500
 _WAIT_MS: Final = 10_000
 _RESPONSE_MS: Final = 30_000
 """A request that times out interrupts the session. A dead leader shows in the metadata sooner."""
-_ACKNOWLEDGE_MS: Final = 20_000
+ACKNOWLEDGE_MS: Final = 20_000
 """Less than the SDK waits before it gives up the stream, and with it the jobs of all other leaders."""
 _TURN_SECONDS: Final = 0.1
 """A leader that hangs keeps the others waiting for no longer than this."""
@@ -53,6 +53,7 @@ class Taker(Protocol):
     group_id: str
     member_id: str
     generation: int
+    renews_locks: bool
 
     @property
     def leader_count(self) -> int: ...
@@ -79,6 +80,7 @@ class JobSource:
         self._problems: dict[str, float] = {}  # since when each has lasted; infinite once the client was warned
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
+        """Tells the leader of changed partitions or leader epochs, and claims the jobs that the client has there."""
         if partitions == self._partitions:
             return
         self._partitions = partitions
@@ -108,19 +110,19 @@ class JobSource:
                 )
             self._session.link.tell(request)
 
-    async def acknowledge(self, request: ForwardedRequest) -> Sequence[int]:
+    async def acknowledge(self, request: ForwardedRequest, timeout_ms: int) -> Sequence[int]:
         """Returns an error code for each acknowledgement.
 
         :raises KafkaError: they have all failed.
         """
-        retries = Retries(_ACKNOWLEDGE_MS)
-        while True:
-            try:
-                session = await self._open()
-                request.acknowledge.session_id = session.session_id
-                return (await ask(session.link, request, retries.left_ms)).error_codes
-            except NetworkError as error:
-                await retries.pause_or_raise(error)
+        session = await self._open()
+        request.acknowledge.session_id = session.session_id
+        try:
+            return (await ask(session.link, request, timeout_ms)).error_codes
+        except ShareSessionNotFoundError:
+            if self._session is session:
+                self._end_session()
+            raise
 
     async def run(self) -> None:
         backoff = Backoff()
@@ -155,10 +157,8 @@ class JobSource:
             session = self._session
             if session is None or session.link is not link:
                 session = self._session = Session(link, uuid.uuid4().hex)
-                request = self._open_request(session)
-                request.open_session.kept.extend(self._taker.held_from(self))
                 try:
-                    await ask(link, request, _ACKNOWLEDGE_MS)
+                    await ask(link, self._open_request(session), ACKNOWLEDGE_MS)
                 except KafkaError:
                     self._end_session()
                     raise
@@ -173,6 +173,8 @@ class JobSource:
             user=self._taker.caller.memory.user,
             broker_id=self._links.broker_id,
             generation=self._taker.generation,
+            kept=self._taker.held_from(self),
+            renews_locks=self._taker.renews_locks,
         )
         requester = requester_message(self._taker.caller.view.partitions.requester)
         return ForwardedRequest(open_session=request, requester=requester)

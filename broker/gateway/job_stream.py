@@ -72,8 +72,11 @@ class JobStream:
         self._topics = _topics_of(subscription)
         self._known: list[TopicImage | None] | None = None  # what the sources were made for; None before the join
         self._sources: dict[BrokerId, tuple[JobSource, asyncio.Task[None]]] = {}
+        self._sources_by_partition: dict[tuple[str, int], JobSource] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_ending = False
+        self._is_released = False
+        self._shares = shares
         self._failure: BaseException | None = None
         self._allowed_in = -1  # the generation of the authorizer
         self._timed = timed
@@ -85,7 +88,9 @@ class JobStream:
         key = subscription.resume_key and f"{caller.view.client.principal} {subscription.resume_key}"
         self.member_id = str(uuid.uuid5(uuid.NAMESPACE_OID, key) if key else uuid.uuid4())
         self.generation = subscription.generation
-        self._held = HeldJobs(self.outbox, self._spawn, timed, partial(shares.retry_refusal, self.group_id))
+        self.renews_locks = subscription.renew_locks
+        retry_refusal = partial(shares.retry_refusal, self.group_id)
+        self._held = HeldJobs(self.outbox, self._spawn, timed, retry_refusal, self._source_of)
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
         self._check_rights()
@@ -112,10 +117,13 @@ class JobStream:
                 raise self._failure or NetworkError("the client has left")
             self._spawn(self._membership.stay())
             self._known = []
-            self.metadata_applied(self._forwarder.image())
             self._resume(first.subscription.held)
+            self.metadata_applied(self._forwarder.image())
+            if self.renews_locks:
+                renew_for_ms = first.subscription.renew_for_ms
+                self._spawn(self._held.renew_locks(self._lock_duration_ms, renew_for_ms, self._check_client))
             self._spawn(self._read(first, requests))
-            yield TakeJobsResponse(joined=Joined(member_id=self.member_id))
+            yield TakeJobsResponse(joined=Joined(member_id=self.member_id, renews_locks=self.renews_locks))
             while (response := await self.outbox.next_response()) is not None:
                 yield response
                 if response.jobs and self._free_memory(response.jobs[-1].id) > _KEPT_BYTES_MAX:
@@ -129,18 +137,19 @@ class JobStream:
             await end_tasks(*self._tasks)
 
     def _resume(self, held: Iterable[Job]) -> None:
-        led = _by_leader(filter(None, self._known or ()))
-        sources = {
-            (partition.topic, partition.partition): self._sources[leader][0]
-            for leader in led
-            for partition in led[leader]
-        }
+        topics = set(self._topics)  # the client's rights were checked only for these
         for job in held:
-            if (source := sources.get((job.record.topic, job.record.partition))) is not None:
-                self._held.add(source, job)
+            if job.record.topic in topics:
+                self._held.add(job)
 
     def held_from(self, source: JobSource) -> list[ForwardedAcknowledgement]:
-        return self._held.taken_from(source)
+        return self._held.led_by(source)
+
+    def _source_of(self, topic: str, partition: int) -> JobSource | None:
+        return self._sources_by_partition.get((topic, partition))
+
+    def _lock_duration_ms(self) -> int:
+        return self._shares.settings(self.group_id).share_record_lock_duration_ms
 
     def end(self, failure: BaseException | None = None) -> None:
         """Takes no more jobs, and ends the stream after the results that are owed."""
@@ -169,6 +178,7 @@ class JobStream:
 
     def _release(self) -> None:
         self.end()
+        self._is_released = True
         for task in self._tasks:
             task.cancel()
         for source, _ in self._sources.values():
@@ -220,25 +230,31 @@ class JobStream:
         if not jobs:
             return
         try:
-            self.caller.check_login()
-            self._check_rights()
+            self._check_client()
         except (KafkaError, LoginError):
             source.give_back(jobs)
             raise
+        if any(self._source_of(job.record.topic, job.record.partition) is not source for job in jobs):
+            source.give_back(jobs)  # the new leader has got this stream's claims already, and would deliver them again
+            return
         count = 0 if self.caller.memory.is_full else min(len(jobs), self.outbox.credit)
         if count and not self.caller.may_be_sent(lambda: sum(job.ByteSize() for job in jobs[:count])):
             count = 0
         size_bytes = 0
         for job in jobs[:count]:
-            self._held.add(source, job)
+            self._held.add(job)
             size_bytes += self.outbox.add_job(job)
         if count:
             self._unwritten.append(_Unwritten(jobs[count - 1].id, size_bytes, self.caller.memory.hold(size_bytes)))
         if count < len(jobs):
             source.give_back(jobs[count:])
 
+    def _check_client(self) -> None:
+        self.caller.check_login()
+        self._check_rights()
+
     def _check_rights(self) -> None:
-        """Checks the client's rights, at each request and each delivery (rule 29).
+        """Checks the client's rights, at each request, delivery and renewal (rule 29).
 
         It is cheap unless the ACLs have changed.
         """
@@ -253,9 +269,9 @@ class JobStream:
         self._allowed_in = generation
 
     def metadata_applied(self, image: MetadataImage) -> None:
-        """Follows the topics and their leaders."""
+        """Follows the topics and their leaders, even while the stream ends, so that its last results can be stored."""
         topics = [image.topics.get(name) for name in self._topics]
-        if self._known is None or self._is_ending or topics == self._known:
+        if self._known is None or self._is_released or topics == self._known:
             return
         self._known = topics
         self._membership.topics_changed()
@@ -263,12 +279,18 @@ class JobStream:
         for leader in [leader for leader in self._sources if leader not in led]:
             source, task = self._sources.pop(leader)
             task.cancel()
-            source.set_partitions(())  # which costs no attempt, even if that broker believes that it still leads
-            source.close(is_interrupted=False)
-        for leader, partitions in led.items():
+            source.set_partitions(())
+            source.close(is_interrupted=True)  # that broker may believe that it still leads
+        for leader in led:
             if leader not in self._sources:
                 source = JobSource(self, self._forwarder.links, leader)
                 self._sources[leader] = source, self._spawn(source.run())
+        self._sources_by_partition = {
+            (partition.topic, partition.partition): self._sources[leader][0]
+            for leader, partitions in led.items()
+            for partition in partitions
+        }
+        for leader, partitions in led.items():
             self._sources[leader][0].set_partitions(partitions)
 
 
@@ -278,7 +300,10 @@ def _by_leader(topics: Iterable[TopicImage]) -> dict[BrokerId, list[ForwardedPar
         for partition in topic.partitions:
             if partition.leader is not None:
                 name = ForwardedPartition(
-                    topic=topic.name, topic_id=topic.topic_id.bytes, partition=partition.partition
+                    topic=topic.name,
+                    topic_id=topic.topic_id.bytes,
+                    partition=partition.partition,
+                    leader_epoch=partition.leader_epoch,
                 )
                 led[partition.leader].append(name)
     return led

@@ -18,7 +18,8 @@ from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
 from ..peers.leader import RECORD_OVERHEAD_BYTES, requester_of
 from ..peers.service import Held
-from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
+from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, Claim, FetchLimits
+from .job_claim import CLAIM_BYTES, decode_claim, encode_claim
 
 if TYPE_CHECKING:
     from ...cluster.group_settings import GroupSettings
@@ -45,6 +46,7 @@ class Leases:
         lease = _lease(held, asked.session_id)
         lease.member.requester = requester_of(request)
         lease.set_partitions(asked.partitions)
+        lease.claim(asked)
         return ForwardedResponse()
 
     def _open(self, asked: ForwardedRequest.OpenSession) -> _Lease:
@@ -70,7 +72,8 @@ class Leases:
                 if request.lost_take and lease.member.gateway is lease:
                     await lease.take_back(request.lost_take)
             finally:
-                (lease.close if request.is_interrupted else lease.end)()
+                # Older gateways do not mark the session as interrupted when its partitions have moved.
+                (lease.close if request.is_interrupted or lease.has_moved else lease.end)()
         return ForwardedResponse()
 
 
@@ -87,6 +90,7 @@ class _Lease:
         self.member: Final = member
         self._broker_id = BrokerId(asked.broker_id)
         self._generation = asked.generation
+        self._renews_locks = asked.renews_locks
         self._is_interrupted = False
         self._forwarder = forwarder
         self._topics: dict[TopicIdPartition, str] = {}
@@ -95,17 +99,27 @@ class _Lease:
         self._last_take = 0
         self._last_jobs: list[Acquisition] = []  # without their batches
 
+    @property
+    def has_moved(self) -> bool:
+        """True if the gateway has seen other leaders for all partitions of the session."""
+        return not self._topics
+
     def is_reachable(self) -> bool:
         broker = self._forwarder.image().brokers.get(self._broker_id)
         return not self._is_interrupted and broker is not None and broker.active
 
+    def renews_locks(self) -> bool:
+        return self._renews_locks and not self._is_interrupted
+
     def close(self) -> None:
         """Marks the session as interrupted by the cluster, and schedules its end.
 
-        A client that can resume it has the time of one lock for that.
+        A client that can resume it has the time of one lock for that. If all its partitions have moved, this broker has
+        that time to learn of it, and must not deliver their jobs again before.
         """
         self._is_interrupted = True
-        asyncio.get_running_loop().call_later(self.member.lock_duration_ms / 1000 if self._generation else 0, self.end)
+        keeps_locks = self._generation > 0 or self.has_moved
+        asyncio.get_running_loop().call_later(self.member.lock_duration_ms / 1000 if keeps_locks else 0, self.end)
 
     def end(self) -> None:
         if self.member.gateway is self:
@@ -119,17 +133,26 @@ class _Lease:
         lease._topics = self._topics
         for record in asked.kept:
             kept[record.topic, record.partition].add(record.offset)
-        self.member.keep_only({name: kept[key] for key, name in self._partitions.items()})
+        self.member.keep_only({_name_of(each): kept[each.topic, each.partition] for each in asked.partitions})
         return lease
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
         before = self._topics
-        self._topics = {
-            TopicIdPartition(topic_id_of(partition.topic_id), partition.partition): partition.topic
-            for partition in partitions
-        }
+        self._topics = {_name_of(partition): partition.topic for partition in partitions}
         self._partitions = {(topic, name.partition): name for name, topic in self._topics.items()}
-        self.member.change_partitions(self._topics, [name for name in before if name not in self._topics])
+        self.member.stop_fetching([name for name in before if name not in self._topics])
+        self.member.change_partitions(self._topics, ())
+
+    def claim(self, asked: ForwardedRequest.OpenSession) -> None:
+        """Claims the jobs that the client has. The gateway has checked its rights for the session's partitions."""
+        claims: defaultdict[TopicIdPartition, list[Claim]] = defaultdict(list)
+        for record in asked.kept:
+            name = self._partitions.get((record.topic, record.partition))
+            if name is not None and (claim := decode_claim(record.claim, name.topic_id.bytes, record.offset)):
+                claims[name].append(claim)
+        for partition in asked.partitions:
+            if (name := _name_of(partition)) in claims:
+                self.member.claim(name, partition.leader_epoch, claims[name])
 
     async def take(self, asked: ForwardedRequest.Take) -> ForwardedResponse:
         limits = FetchLimits(asked.max_records, True, asked.max_bytes, 1, asked.max_wait_ms)
@@ -166,7 +189,8 @@ class _Lease:
         sent = []
         for acquisition in acquisitions:
             topic = self._topics.get(acquisition.partition)
-            if topic is None:  # removed in the meantime, which has returned its records
+            if topic is None:  # removed in the meantime
+                self.member.give_back([acquisition])
                 continue
             if acquisition.error:
                 jobs.response.failures.add(
@@ -182,6 +206,7 @@ class _Lease:
     async def _decode(self, topic: str, acquisition: Acquisition, jobs: _Jobs) -> list[Acknowledgement]:
         """Adds the jobs of one partition. Returns what becomes of the acquired offsets that are not among them."""
         jobs.begin(topic, acquisition.partition.partition)
+        topic_id = acquisition.partition.topic_id.bytes
         for position, header in batches(acquisition.batches):
             ranges = [
                 AcquiredRange(max(first, header.base_offset), min(last, header.last_offset), count)
@@ -196,7 +221,8 @@ class _Lease:
                     kind = AcknowledgeType.GAP if header.is_control else AcknowledgeType.RETURN
                     jobs.unsent.append(Acknowledgement(acquired.first_offset, acquired.last_offset, kind))
                 else:
-                    await jobs.add(batch, acquired)
+                    claim = encode_claim(topic_id, header.partition_leader_epoch, acquired.delivery_count)
+                    await jobs.add(batch, acquired, claim)
         return jobs.unsent
 
     async def acknowledge(self, asked: Sequence[ForwardedAcknowledgement]) -> list[ErrorCode]:
@@ -204,11 +230,8 @@ class _Lease:
 
         A job whose lock has ended does not fail the others.
         """
-        names = [self._partitions.get((record.topic, record.partition)) for record in asked]
-        names = [
-            None if name and self.member.has_passed(name, record.offset) else name
-            for name, record in zip(names, asked, strict=True)
-        ]
+        targets = [self._partition_for(record) for record in asked]
+        names = [None if isinstance(target, ErrorCode) else target for target in targets]
         singles = [
             Acknowledgement(
                 record.offset, record.offset, AcknowledgeType(record.outcome), record.reason, record.delay_ms
@@ -221,7 +244,8 @@ class _Lease:
                 grouped[name].append(acknowledgement)
         partition_errors = await self.member.acknowledge(grouped)
         errors = [
-            partition_errors.get(name, ErrorCode.NONE) if name else ErrorCode.INVALID_RECORD_STATE for name in names
+            target if isinstance(target, ErrorCode) else partition_errors.get(target, ErrorCode.NONE)
+            for target in targets
         ]
         again = {
             place: self.member.acknowledge({name: [singles[place]]})
@@ -231,6 +255,17 @@ class _Lease:
         for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
             (errors[place],) = outcome.values()
         return errors
+
+    def _partition_for(self, record: ForwardedAcknowledgement) -> TopicIdPartition | ErrorCode:
+        """Returns the partition of an acknowledgement. After NOT_LEADER_OR_FOLLOWER, the gateway sends it again."""
+        name = self._partitions.get((record.topic, record.partition))
+        if name is None or self.member.is_claiming(name, record.offset):
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return ErrorCode.INVALID_RECORD_STATE if self.member.has_passed(name, record.offset) else name
+
+
+def _name_of(partition: ForwardedPartition) -> TopicIdPartition:
+    return TopicIdPartition(topic_id_of(partition.topic_id), partition.partition)
 
 
 def _without(ranges: Sequence[AcquiredRange], holes: Sequence[Acknowledgement]) -> Iterator[AcquiredRange]:
@@ -270,7 +305,7 @@ class _Jobs:
         self.partition = partition
         self.unsent = []
 
-    async def add(self, batch: IndexedBatch, acquired: AcquiredRange) -> None:
+    async def add(self, batch: IndexedBatch, acquired: AcquiredRange, claim: bytes) -> None:
         next_offset, last_offset, delivery_count = acquired
         if batch.problem:
             self._undecodable(next_offset, last_offset, batch.problem)
@@ -285,17 +320,18 @@ class _Jobs:
             if next_offset < offset:
                 self.unsent.append(Acknowledgement(next_offset, offset - 1, AcknowledgeType.GAP))
             next_offset = offset + 1
-            self._add_one(batch, place, delivery_count)
+            self._add_one(batch, place, delivery_count, claim)
             await self._time_slice.pause()
         if next_offset <= last_offset:
             self.unsent.append(Acknowledgement(next_offset, last_offset, AcknowledgeType.GAP))
 
-    def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int) -> None:
+    def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int, claim: bytes) -> None:
         job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
+        job.claim = claim
         job.is_last_attempt = delivery_count >= self._count_limit
         job.record.topic = self._topic
         job.record.partition = self.partition
-        self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES
+        self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES + CLAIM_BYTES
         try:
             batch.decode(place, job.record)
         except InvalidRecordError as error:

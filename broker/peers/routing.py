@@ -44,12 +44,17 @@ class Retries(Backoff):
     def left_ms(self) -> int:
         return max(0, round((self._ends_s - self._now_s()) * 1000))
 
+    @property
+    def has_time_left(self) -> bool:
+        """True if another attempt fits in after the next pause."""
+        return self.left_ms > 2 * self._pause_ms
+
     async def pause_or_raise(self, error: KafkaError) -> None:
         """Waits until the next attempt is due.
 
         :raises KafkaError: `error`, if it is permanent or time is up.
         """
-        if not error.retriable or self.left_ms <= 2 * self._pause_ms:
+        if not error.retriable or not self.has_time_left:
             raise error
         await self.pause()
 

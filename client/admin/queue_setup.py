@@ -103,7 +103,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         :param attempts: the most deliveries of a job, 1 to 100. Default: 20
         :param backoff_ms: the pause after the first attempt. It doubles with each further one. Default: 5 s
         :param max_backoff_ms: the longest pause, up to 7 days. Default: 1 h
-        :param lock_ms: how long a worker may hold a job without renewing it, 5 s to 12 h. Default: 30 s
+        :param lock_ms: how long a job stays locked unless its lock is renewed, 5 s to 12 h. Default: 30 s
         :param dead_letter_topic: "" for none. Default: "dlq." and `name`
         :param delays: whether to set the topics up for delayed jobs (`ensure_delays`)
         :param settings: any other settings of the group

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import uuid
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -26,6 +27,7 @@ from ..network.cluster_client import ClusterClient
 from ..structs import BrokerAddress
 from .config import ShareConsumerConfig
 from .job_stream import JobStream
+from .share_core import CLAIMED_MS
 
 logger = logging.getLogger(__name__)
 
@@ -35,6 +37,8 @@ _JOIN_MS_MAX: Final = 10_000
 _STABLE_S: Final = 1.0
 """A stream that ends sooner counts as a failed attempt. Also the pause after an error that a retry will not fix."""
 _WARN_EVERY: Final = 40
+_TIMEOUT_MS_MAX: Final = 2**62
+"""A longer `job_timeout_ms` does not fit into a subscription, and counts as none."""
 
 
 class Membership:
@@ -62,7 +66,15 @@ class Membership:
 
         :raises KafkaError: the brokers refuse, or do not respond within `default_api_timeout_ms`
         """
-        subscription = pb.Subscription(group=self._config.group_id, topics=topics, client_id=self._config.client_id)
+        # The consumer releases a job after its timeout. The broker's limit is for work that never lets it do so.
+        timeout_ms = self._config.job_timeout_ms
+        subscription = pb.Subscription(
+            group=self._config.group_id,
+            topics=topics,
+            client_id=self._config.client_id,
+            renew_locks=True,
+            renew_for_ms=math.ceil(timeout_ms) + CLAIMED_MS if timeout_ms < _TIMEOUT_MS_MAX else 0,
+        )
         async with self._subscribing:
             stream = await self._join_in_time(subscription)
             if self._has_left:

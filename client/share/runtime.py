@@ -1,6 +1,6 @@
 """Runs the core of a share consumer: callers use it from their threads, and the streams from the background loop.
 
-`AsyncShareConsumer` uses the background loop too, so that locks are renewed even while its caller's loop is blocked.
+`AsyncShareConsumer` uses the background loop too, so that outcomes are sent even while its caller's loop is blocked.
 Callers wake the background loop only if something is due earlier than its timer.
 """
 

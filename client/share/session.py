@@ -3,7 +3,8 @@
     arrived --> begun --> has an outcome --> done (the broker has stored the outcome, or failed to)
        +--> returned
 
-A job that was begun is lost if its lock cannot be renewed, its stream cannot be resumed, or its outcome is not stored.
+The broker renews the locks, so they last even while this process cannot run Python code. A job that was begun is lost
+if the broker reports the end of its lock, its stream cannot be resumed, or its outcome is not stored.
 """
 
 from __future__ import annotations
@@ -16,8 +17,6 @@ from typing import Final
 from ...proto import records_pb2 as pb
 from ...proto.errors import KafkaError, error_for
 
-_RENEWALS_PER_LOCK: Final = 3
-"""So one renewal may fail, and the next is still in time."""
 _REASON_LENGTH_MAX: Final = 1000
 
 
@@ -28,7 +27,6 @@ class Delivery:
     job: pb.Job
     session: Session
     arrived_ms: int
-    renew_at_ms: float
     begun_ms: int = 0
     holder: object = None  # the thread or task that took it
     outcome: pb.Outcome.ValueType | None = None
@@ -58,11 +56,10 @@ class Session:
     def __init__(self, changes: Changes) -> None:
         self.credit = 0  # how many more jobs the broker may send
         self.send_by_ms = math.inf  # when the acknowledgements that have gathered must be sent
-        self.renew_at_ms = math.inf  # no lock needs a renewal before this time
         self.ended: KafkaError | None = None
         self._changes = changes
         self._must_stop = False
-        self._locked: dict[int, Delivery] = {}  # begun, and to be renewed
+        self._locked: dict[int, Delivery] = {}  # begun, and without an outcome
         self._unsent: list[pb.Acknowledgement] = []
         self._unconfirmed: dict[tuple[int, pb.Outcome.ValueType], tuple[int, Delivery]] = {}  # oldest first
 
@@ -86,34 +83,22 @@ class Session:
 
     def held(self) -> list[pb.Job]:
         """Names the jobs whose locks a stream that resumes this one must take over."""
-        jobs = (
-            delivery.job
-            for delivery in {*self._locked.values(), *(delivery for _, delivery in self._unconfirmed.values())}
-        )
-        places = ((job.id, job.record.topic, job.record.partition, job.record.offset) for job in jobs)
-        return [
-            pb.Job(id=place[0], record=pb.Record(topic=place[1], partition=place[2], offset=place[3]))
-            for place in sorted(places)
-        ]
+        deliveries = {*self._locked.values(), *(delivery for _, delivery in self._unconfirmed.values())}
+        return [_held_job(delivery) for delivery in sorted(deliveries, key=lambda delivery: delivery.job.id)]
 
     def resume(self, now_ms: int) -> None:
-        """Repeats all that has no result on the new stream, and renews all locks to learn which are left."""
+        """Repeats all that has no result on the new stream."""
         self.credit = 0
         self.send_by_ms = now_ms
-        self.renew_at_ms = now_ms
         self._unsent = [
             _acknowledgement(delivery, outcome) for (_, outcome), (_, delivery) in self._unconfirmed.items()
         ]
-        for delivery in self._locked.values():
-            delivery.renew_at_ms = now_ms
 
     def arrive(self, job: pb.Job, now_ms: int) -> Delivery:
         self.credit -= 1
-        return Delivery(job, self, now_ms, _next_renewal_ms(job, now_ms))
+        return Delivery(job, self, now_ms)
 
     def begin(self, delivery: Delivery) -> None:
-        """Renews its lock from now on."""
-        self.renew_at_ms = min(self.renew_at_ms, delivery.renew_at_ms)
         self._locked[delivery.job.id] = delivery
 
     def stop(self, now_ms: int) -> None:
@@ -134,20 +119,7 @@ class Session:
         self.send_by_ms = min(self.send_by_ms, by_ms)
         self._unconfirmed[delivery.job.id, outcome] = (now_ms, delivery)
         self._unsent.append(_acknowledgement(delivery, outcome))
-        if outcome != pb.RENEW:
-            self._locked.pop(delivery.job.id, None)
-
-    def renew(self, now_ms: int) -> None:
-        """Renews the locks that are due."""
-        if now_ms < self.renew_at_ms:
-            return
-        for job_id, delivery in self._locked.items():
-            # Those that are due soon go into the same request.
-            if delivery.renew_at_ms - delivery.job.lock_duration_ms / 10 <= now_ms:
-                delivery.renew_at_ms = _next_renewal_ms(delivery.job, now_ms)
-                if (job_id, pb.RENEW) not in self._unconfirmed:
-                    self.acknowledge(delivery, pb.RENEW, "", now_ms, now_ms)
-        self.renew_at_ms = min((delivery.renew_at_ms for delivery in self._locked.values()), default=math.inf)
+        self._locked.pop(delivery.job.id, None)
 
     def request(self, take: int) -> pb.TakeJobsRequest:
         """Returns the next request, with all acknowledgements that have gathered."""
@@ -159,16 +131,15 @@ class Session:
         return pb.TakeJobsRequest(acknowledgements=unsent, take=take, stop=stop)
 
     def confirm(self, result: pb.AcknowledgementResult) -> None:
-        pending = self._unconfirmed.pop((result.job_id, result.outcome), None)
-        if pending is None:
-            return
-        delivery = pending[1]
+        """Takes the result of an outcome, or the broker's report that it could not renew a lock."""
         error = error_for(result.error_code, result.error_message) if result.error_code else None
-        if result.outcome == delivery.outcome:
-            self.finish(delivery, error)
-        elif error is not None and not error.retriable and result.job_id in self._locked:
-            del self._locked[result.job_id]
-            self.lose(delivery, error)
+        if result.outcome == pb.RENEW:
+            if error is not None and result.job_id in self._locked:
+                self.lose(self._locked.pop(result.job_id), error)
+            return
+        pending = self._unconfirmed.pop((result.job_id, result.outcome), None)
+        if pending is not None and result.outcome == pending[1].outcome:
+            self.finish(pending[1], error)
 
     def end(self, error: KafkaError) -> None:
         """Ends the session and all its locks, because its stream has ended."""
@@ -200,5 +171,9 @@ def _acknowledgement(delivery: Delivery, outcome: pb.Outcome.ValueType) -> pb.Ac
     return pb.Acknowledgement(job_id=delivery.job.id, outcome=outcome, reason=delivery.reason, delay_ms=delay_ms)
 
 
-def _next_renewal_ms(job: pb.Job, now_ms: int) -> float:
-    return now_ms + job.lock_duration_ms / _RENEWALS_PER_LOCK
+def _held_job(delivery: Delivery) -> pb.Job:
+    job = delivery.job
+    record = pb.Record(topic=job.record.topic, partition=job.record.partition, offset=job.record.offset)
+    # Another worker may have got a returned job in the meantime, and only that one may claim it.
+    is_returned = delivery.holder is None or delivery.outcome == pb.RETURN
+    return pb.Job(id=job.id, record=record, claim=b"" if is_returned else job.claim)

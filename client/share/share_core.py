@@ -189,7 +189,6 @@ class ShareCore:
             self._revoke(next(iter(self._timed)), error, now_ms)
         requests = []
         for session in self.sessions:
-            session.renew(now_ms)
             take, is_urgent = self._shortfall(now_ms) if session is self.current else (0, False)
             if is_urgent or session.send_by_ms <= now_ms:
                 requests.append((session, session.request(take)))
@@ -201,7 +200,7 @@ class ShareCore:
             return now_ms
         due_ms = min(self._return_at_ms, self._timeout_at_ms)
         for session in self.sessions:
-            due_ms = min(due_ms, session.send_by_ms, session.renew_at_ms)
+            due_ms = min(due_ms, session.send_by_ms)
         return due_ms
 
     @property
@@ -269,7 +268,7 @@ class ShareCore:
 
 
 def _too_old_ms(delivery: Delivery) -> float:
-    return min(delivery.arrived_ms + CLAIMED_MS, delivery.renew_at_ms)
+    return delivery.arrived_ms + CLAIMED_MS
 
 
 def _return(delivery: Delivery, now_ms: int) -> None:

@@ -160,21 +160,35 @@ def test_no_partition_is_reserved_for_a_worker_of_the_sdk(klamm: Kit) -> None:
         assert len(wait_for(assignment)) == 2
 
 
-def test_a_worker_reports_the_job_that_it_lost_with_its_broker_and_goes_on_at_another(klamm: Kit) -> None:
+def test_s10_a_worker_keeps_its_job_when_its_broker_stops_and_goes_on_at_another(klamm: Kit) -> None:
     mails, lost = klamm.topic("mails"), list[LostJob]()
-    with worker(on_lost=lost.append) as queue:
+    with worker(on_lost=lost.append, concurrency=2) as queue:
         mails.seed(["done", "in work"])
         next_job(queue).accept().get()
         job = next_job(queue)
         klamm.cluster.stop_node(wait_for(lambda: klamm.cluster.leader_of("mails")))
+        mails.seed(["later"])
+        with next_job(queue) as later:
+            assert later.value == b"later"
+        job.accept().get()
+        assert not job.is_lost and lost == []
+
+
+def test_a_worker_reports_a_job_whose_lock_the_broker_cannot_renew(klamm: Kit) -> None:
+    mails, lost = klamm.topic("mails"), list[LostJob]()
+    settings = {"share.record.lock.duration.ms": "1000", "share.renew.acknowledge.enable": "false"}
+    with Admin() as admin:
+        admin.alter_configs([ConfigResource("group", "mailers", settings)])
+    with worker(on_lost=lost.append, concurrency=2) as queue:
+        mails.seed(["in work"])
+        job = next_job(queue)
         wait_for(lambda: lost)
-        assert job.is_lost and [each[:3] for each in lost] == [("mails", 0, 1)]
+        assert job.is_lost and lost[0][:3] == ("mails", 0, 0)
+        again = next_job(queue)
+        assert (again.value, again.delivery_count) == (b"in work", 2)
         job.accept()
         with pytest.raises(KafkaError):
             queue.flush()
-        job = next_job(queue)
-        assert job.value == b"in work"
-        job.accept().get()
 
 
 def test_the_job_of_a_killed_worker_comes_back_on_a_quiet_queue_without_a_pause(klamm: Kit) -> None:

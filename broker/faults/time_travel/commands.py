@@ -171,9 +171,15 @@ class ShareTimeTravel:
         if began_ms <= self._last_began_ms:
             return
         self._last_began_ms = began_ms
+        # These locks would have been renewed if the time had really passed.
+        spared_members = {
+            member.member_id
+            for member in self._share_manager.members
+            if member.gateway is not None and member.gateway.renews_locks()
+        }
         for led in tuple(self._share_manager.partitions):
             if led.state.core is not None:
-                led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms())
+                led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms(), spared_members)
                 led.changed()
 
     def unfinished(self) -> list[str]:

@@ -136,6 +136,36 @@ def test_s9_a_fault_of_the_leader_costs_no_attempt(fault: Any) -> None:
     run(test)
 
 
+@pytest.mark.parametrize("fault", [restart, *slow(kill)])
+def test_s10_running_jobs_keep_their_locks_while_each_broker_is_replaced(fault: Any) -> None:
+    async def test(queue: Queue) -> None:
+        jobs = await queue.take()
+        async with AsyncShareConsumer("jobs", group_id="g", **queue.servers) as idle_worker:
+            waiting = asyncio.create_task(idle_worker.poll(600_000))
+            for broker in (queue.leader, *queue.others):
+                await fault(queue.world, broker)
+            await asyncio.sleep(LONGER_THAN_A_LOCK_S)
+            assert not waiting.done()
+            waiting.cancel()
+        for job in jobs:
+            await job.accept()
+            assert not job.is_lost
+
+    run(test)
+
+
+@pytest.mark.parametrize("fault", slow(restart, kill))
+def test_s10_an_accept_during_an_election_is_stored_by_the_new_leader(fault: Any) -> None:
+    async def test(queue: Queue) -> None:
+        jobs = await queue.take()
+        striking = asyncio.create_task(fault(queue.world, queue.leader))
+        await asyncio.sleep(0.2)  # the new leader waits for a second
+        await asyncio.gather(*(job.accept() for job in jobs))
+        await striking
+
+    run(test)
+
+
 @pytest.mark.full
 def test_jobs_keep_coming_while_a_follower_has_a_slow_link() -> None:
     """It stays in sync, so each write of the coordinator takes longer than the shortest lease."""

@@ -34,6 +34,7 @@ class Client:
     """A connection that can buffer three responses of the usual size. Implements `Taker`."""
 
     group_id, member_id, leader_count, generation = GROUP, "a", 1, 0
+    renews_locks = False
 
     def __init__(self, it: ShareLeader) -> None:
         large = it.broker.replica_manager.large_responses

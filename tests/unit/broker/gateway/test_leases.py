@@ -34,6 +34,12 @@ class FakeMember:
     def change_partitions(self, added: object, removed: object) -> None:
         pass
 
+    def stop_fetching(self, partitions: object) -> None:
+        pass
+
+    def is_claiming(self, name: object, offset: int) -> bool:
+        return False
+
     def has_passed(self, name: object, offset: int) -> bool:
         return offset == FINISHED
 

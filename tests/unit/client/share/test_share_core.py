@@ -1,4 +1,4 @@
-"""How many jobs a share consumer takes, when it renews and returns them, and what it reports as lost."""
+"""How many jobs a share consumer takes, when it returns them, and what it reports as lost."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class World:
 
     def deliver(self, count: int, session: Session | None = None) -> None:
         jobs = [
-            pb.Job(id=self.delivered + 1 + each, lock_duration_ms=LOCK_MS, is_last_attempt=self.is_last)
+            pb.Job(id=self.delivered + 1 + each, lock_duration_ms=LOCK_MS, is_last_attempt=self.is_last, claim=b"claim")
             for each in range(count)
         ]
         self.delivered += count
@@ -101,12 +101,17 @@ def test_it_keeps_no_job_waiting_that_has_its_last_attempt() -> None:
     assert world.sent()[1] == [(21, RETURN)]
 
 
-def test_a_resumed_session_repeats_what_has_no_result_and_renews_its_locks() -> None:
-    world = World()
-    world.begin("a"), world.settle(world.begin("b"), REJECT), world.sent()
-    assert [job.id for job in world.session.held()] == [1, 2]
+def test_a_resumed_session_repeats_what_has_no_result_and_claims_the_jobs_that_it_has_begun() -> None:
+    world = World(max_prefetch=0)
+    world.begin("a")
+    world.settle(world.begin("b"), REJECT)
+    world.settle(world.begin("c"), RETURN)
+    world.deliver(1)
+    world.core.retire(world.now_ms)
+    world.sent()
+    assert [(job.id, job.claim) for job in world.session.held()] == [(1, b"claim"), (2, b"claim"), (3, b""), (4, b"")]
     world.session.resume(world.now_ms)
-    assert world.sent()[1] == [(2, REJECT), (1, RENEW)]
+    assert world.sent()[1] == [(2, REJECT), (3, RETURN), (4, RETURN)]
 
 
 def test_short_jobs_share_their_messages() -> None:
@@ -219,14 +224,10 @@ def test_a_caller_that_never_waits_finds_a_job_and_does_not_keep_it_from_others(
     assert world.ask().taken is not None
 
 
-def test_a_lock_is_renewed_until_a_renewal_is_refused() -> None:
+def test_a_job_is_lost_when_the_broker_reports_the_end_of_its_lock() -> None:
     world = World()
     delivery = world.begin()
-    assert world.sent(LOCK_MS // 3 - 1) == (0, [])
-    for after_ms, error in ((1, ErrorCode.NONE), (LOCK_MS // 3, ErrorCode.REQUEST_TIMED_OUT)):
-        assert world.sent(after_ms) == (0, [(1, RENEW)])
-        world.respond(1, RENEW, error)
-    assert world.sent(LOCK_MS // 3) == (0, [(1, RENEW)]) and delivery.lost is None
+    assert world.sent(10 * LOCK_MS) == (0, []) and delivery.lost is None
     world.respond(1, RENEW, ErrorCode.INVALID_RECORD_STATE)
     assert world.sent(LOCK_MS) == (0, []) and isinstance(delivery.lost, InvalidRecordStateError)
     world.settle(delivery)
@@ -266,10 +267,9 @@ def test_a_replaced_stream_lasts_until_its_work_is_done() -> None:
     world.core.open(world.now_ms)
     world.deliver(1, old)
     assert world.sent() == (0, [(2, RETURN), (3, RETURN)])
-    assert world.sent(LOCK_MS // 3) == (0, [(1, RENEW)])
     world.settle(delivery)
     assert [session for session, _ in world.core.requests(world.now_ms)] == [old]
-    for job_id, outcome in ((1, RENEW), (2, RETURN), (3, RETURN), (1, ACCEPT)):
+    for job_id, outcome in ((2, RETURN), (3, RETURN), (1, ACCEPT)):
         assert not old.is_idle
         world.respond(job_id, outcome)
     assert old.is_idle and world.core.changes.lost == []
