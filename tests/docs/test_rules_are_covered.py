@@ -12,7 +12,7 @@ TESTS = Path(__file__).parents[1]
 RULES_PAGE = TESTS / "RULES.md"
 LEARNERS_PAGE = TESTS.parent / "docs" / "internals" / "rules.md"
 RULES = [*map(str, range(1, 52)), *(f"T{number}" for number in range(1, 39)), *(f"K{number}" for number in range(1, 8))]
-RULES += [f"S{number}" for number in range(1, 10)] + [f"D{number}" for number in range(1, 6)]
+RULES += [f"S{number}" for number in range(1, 12)] + [f"D{number}" for number in range(1, 6)]
 RULES += [f"B{number}" for number in range(1, 15)]
 """T is about transactions, K about streams groups, S about share groups, D about delays, and B about the bucket."""
 
