@@ -86,7 +86,7 @@ ROWS: Final = (
     _klamm_only("sdk-consumer", "the SDK's consumer beside confluent-kafka", throughput.sdk_consumer, 1, alone=True),
     _klamm_only("typed", "pydantic events, beside confluent-kafka", typed_events.beside_confluent, 0),
     _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
-    _klamm_only("django", "Django's tasks on Klamm, and RQ on Valkey", django.beside_rq, 1, alone=True),
+    _klamm_only("django", "Django's tasks, beside RQ and Celery", django.beside_rq_and_celery, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
     _klamm_only("waiting", "a million scheduled jobs, against none", queues.waiting, 1, alone=True),
     _klamm_only("migrate", "klamm migrate beside MirrorMaker 2", migration.beside_mirror_maker, 1, alone=True),

@@ -1,9 +1,9 @@
-"""Django's tasks on Klamm, and RQ on Valkey. docs/use/django.md quotes this row."""
+"""Django's tasks on Klamm, beside RQ and Celery on Valkey. docs/use/django.md quotes this row."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from benchmarks import loads
 from benchmarks.row import Sample, Work
@@ -11,17 +11,34 @@ from benchmarks.rows.dramatiq import measure
 from benchmarks.valkey import valkey
 
 
-def beside_rq(work: Work) -> Iterator[Sample]:
-    """A backlog as in the row "dramatiq", of 5,000 jobs. Both workers have one thread and store no results. RQ's is
-    the `SimpleWorker`, which does not fork for each job."""
+def beside_rq_and_celery(work: Work) -> Iterator[Sample]:
+    """A backlog as in the row "dramatiq", of 5,000 jobs, for workers with one and with two processes. None stores
+    results. RQ has its `SimpleWorker`, which does not fork for each job. Celery has its prefork pool, with `acks_late`
+    and a time limit."""
     if sys.version_info < (3, 12):
         print('The row "django" is left out, because Django 6 needs Python 3.12.', file=sys.stderr)
         return
-    worker, count = loads.program("django_app", "work")[1:], work.count(5_000)
+
+    def run(address: str, servers: Sequence[int], process_count: int) -> tuple[float, float]:
+        """Returns the jobs a second, and the processor time for sending one."""
+        worker = loads.program("django_app", "work", process_count)[1:]
+        figures = measure(work.python, "django_app", worker, address, servers, work.count(5_000), 0)
+        return figures["backlog, worked off", "jobs/s"], figures["backlog, sending", "CPU µs"]
+
     with valkey() as other:
-        ours = measure(work.python, "django_app", worker, work.klamm.sdk_servers, work.pids(), count, 0)
-        theirs = measure(work.python, "django_app", worker, other.url, [other.pid], count, 0)
-    for (figure, unit), value in ours.items():
-        yield Sample(f"{figure}, Klamm", value, unit)
-        yield Sample(f"{figure}, RQ", theirs[figure, unit], unit)
-        yield Sample(f"{figure}, Klamm / RQ", value / theirs[figure, unit], "times")
+        sides = {
+            "Klamm": (work.klamm.sdk_servers, work.pids()),
+            "RQ": (f"rq+{other.url}", [other.pid]),
+            "Celery": (f"celery+{other.url}", [other.pid]),
+        }
+        for process_count, label in ((1, "one process"), (2, "two processes")):
+            rates = {}
+            for name, side in sides.items():
+                rates[name], sending_us = run(*side, process_count)
+                yield Sample(f"{label}, {name}", rates[name], "jobs/s")
+                if process_count == 1:
+                    yield Sample(f"sending, {name}", sending_us, "CPU µs")
+            for name in ("RQ", "Celery"):
+                yield Sample(f"{label}, Klamm / {name}", rates["Klamm"] / rates[name], "times")
+        thread_rate, _ = run(*sides["Klamm"], 0)
+        yield Sample("one thread, Klamm", thread_rate, "jobs/s")
