@@ -77,7 +77,9 @@ class KlammBackend(BaseTaskBackend):
         self.validate_task(task)
         result = self._new_result(task, Message(task.module_path, args, kwargs, _new_id(), timezone.now(), None))
         message = Message.of(result)._replace(send_id=_new_id())
-        self.connection.check(task.queue_name, message.encode().encode(), at=_due_at(message))
+        value = message.encode().encode()
+        Message.decode(value)  # like the next line, it raises now what would otherwise fail after the commit
+        self.connection.check(task.queue_name, value, at=_due_at(message))
 
         results = self.results
         if results is None:
@@ -159,6 +161,8 @@ class KlammBackend(BaseTaskBackend):
         if self._database is not None and self._database not in list(connections):
             message = f"the database of TASKS[{self.alias!r}] is {self._database!r}, which is not in DATABASES"
             yield checks.Error(message, hint="Name one of its aliases, or None.", id="klamm.E001")
+        if self.results is not None and not connections[self.results.database()].settings_dict["AUTOCOMMIT"]:
+            yield checks.Error(f"the database of {RESULTS_APP} must have AUTOCOMMIT", id="klamm.E001")
         try:
             self.schedule()
         except ImproperlyConfigured as error:

@@ -15,6 +15,7 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
@@ -32,10 +33,6 @@ from .stop_signals import handling_stop_signals
 _CHECK_SECONDS: Final = 0.2
 _EXIT_SECONDS_MAX: Final = 10
 _NOTICE: Final = b""
-
-
-class ChildStartError(Exception):
-    """A child process could not load the site. It has printed the reason."""
 
 
 class Limits(NamedTuple):
@@ -62,16 +59,13 @@ class Child:
         """True if the child is alive, and may run another task."""
         return self._task_count < self._limits.tasks_max and self._process.is_alive()
 
-    def wait_until_ready(self) -> None:
-        """Waits until the child has loaded the site, or was killed.
+    def wait_until_ready(self, is_stopping: Callable[[], bool]) -> None:
+        """Waits until the child has loaded the site. If the worker stops first, this kills the child.
 
-        :raises ChildStartError: it has ended with an error, which a new one would do as well
+        :raises WorkerLost: the child has ended instead
         """
-        try:
-            self._receive(math.inf)
-        except WorkerLost as error:
-            if self._exit_code() >= 0:
-                raise ChildStartError(f"a process for tasks could not start: {error}") from None
+        with suppress(TimeLimitExceeded):
+            self._receive(is_stopping)
 
     def run(self, attempt: Attempt) -> Outcome:
         """Lets the child run a task. After an error, the child and all that it has started are gone.
@@ -84,7 +78,11 @@ class Child:
         with suppress(OSError):  # it has died, which `_receive` finds out
             self._pipe.send_bytes(json.dumps(fields).encode() + b"\n" + value)
         deadline = time.monotonic() + self._limits.time_limit_s
-        while (response := self._receive(deadline)) == _NOTICE:
+
+        def is_too_late() -> bool:
+            return time.monotonic() > deadline
+
+        while (response := self._receive(is_too_late)) == _NOTICE:
             deadline += STORE_SECONDS_MAX  # the task has ended, so a slow database must not make it run again
         action, reason, delay_s = json.loads(response)
         return Outcome(Action(action), reason, delay_s)
@@ -95,13 +93,13 @@ class Child:
         self._process.join(_EXIT_SECONDS_MAX)
         self._kill()
 
-    def _receive(self, deadline: float) -> bytes:
+    def _receive(self, is_too_late: Callable[[], bool]) -> bytes:
         with suppress(EOFError, OSError):
             # The pipe alone does not show the child's death, because a process that it has forked keeps it open.
             while not self._pipe.poll(_CHECK_SECONDS):
                 if not self._process.is_alive():
                     break
-                if time.monotonic() > deadline:
+                if is_too_late():
                     self._kill()
                     raise TimeLimitExceeded(f"the task took longer than {self._limits.time_limit_s:g} s")
             else:

@@ -3,7 +3,7 @@
 import functools
 import json
 import sys
-from datetime import datetime
+from datetime import MAXYEAR, MINYEAR, datetime
 from importlib import import_module
 from typing import Any, Final, NamedTuple, Self
 
@@ -50,7 +50,16 @@ class Message(NamedTuple):
 
 
 def parse_time(text: str | None) -> datetime | None:
-    return None if text is None else datetime.fromisoformat(text)
+    """Reads a time in ISO format.
+
+    :raises ValueError: it is malformed, or so close to Python's limits that another time zone would exceed them
+    """
+    if text is None:
+        return None
+    time = datetime.fromisoformat(text)
+    if time.year in (MINYEAR, MAXYEAR):
+        raise ValueError(f"the time {text} is out of range")
+    return time
 
 
 @functools.cache

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 STORE_SECONDS_MAX: Final = 3_600
 """How long a finished task waits for the database. Giving up sooner would only leave more work to the operator."""
-_BEGIN_SECONDS_MAX: Final = 5
+_BRIEF_SECONDS_MAX: Final = 5
 _PAUSE_SECONDS: Final = 1
 _REASON_LENGTH_MAX: Final = 1_000
 _DATABASE_UNAVAILABLE: Final = (OperationalError, InterfaceError)
@@ -98,7 +98,7 @@ class Runner:
                 raise Reject(f"not a task of Django: {error}") from None
             if not self._backend.may_run(result.task):
                 raise Reject(f"strict_queues: {message.task} is not declared for the queue {attempt.queue}")
-            must_run = self._with_database(partial(self._begin, attempt, message, result), _BEGIN_SECONDS_MAX)
+            must_run = self._with_database(partial(self._begin, attempt, message, result), _BRIEF_SECONDS_MAX)
         except _DATABASE_UNAVAILABLE as error:
             logger.error("task_waits queue=%s: the database of the results does not work. %s", attempt.queue, error)
             return Outcome(Action.GIVE_BACK)
@@ -131,8 +131,10 @@ class Runner:
         """Calls a task's function, and returns its value in JSON's types."""
         signals.task_started.send(type(self._backend), task_result=result)
         context = [TaskContext(task_result=result)] if result.task.takes_context else []
+        args = normalize_json(result.args)  # these are copies, because the result is stored again afterwards
+        kwargs = normalize_json(result.kwargs)
         try:
-            value = result.task.call(*context, *result.args, **result.kwargs)
+            value = result.task.call(*context, *args, **kwargs)
         except (SystemExit, CancelledError) as error:  # these would end the worker
             raise RuntimeError(f"the task raised {error!r}") from error
         try:
@@ -163,14 +165,21 @@ class Runner:
         )
         return results is None or results.begin(result, message.send_id, is_last_attempt=attempt.is_last)
 
-    def _finish(self, message: Message, result: TaskResult, status: TaskResultStatus, outcome: Outcome) -> Outcome:
+    def _finish(
+        self,
+        message: Message,
+        result: TaskResult,
+        status: TaskResultStatus,
+        outcome: Outcome,
+        seconds_max: float = STORE_SECONDS_MAX,
+    ) -> Outcome:
         """Stores the result of an attempt. A failure to do so never makes a task run again that has succeeded."""
         finished_at = None if status == TaskResultStatus.READY else timezone.now()
         update(result, status=status, finished_at=finished_at)
         if (results := self._backend.results) is not None:
             self._before_storing()
             try:
-                self._with_database(partial(results.finish, result, message.send_id), STORE_SECONDS_MAX)
+                self._with_database(partial(results.finish, result, message.send_id), seconds_max)
             except Exception as error:
                 if status == TaskResultStatus.SUCCESSFUL:
                     return self._fail_unstored(message, result, error)
@@ -183,7 +192,7 @@ class Runner:
         rejection = Reject(f"the task has run, but its result could not be stored: {error}")
         set_return_value(result, None)
         result.errors.append(task_error(rejection))
-        return self._finish(message, result, TaskResultStatus.FAILED, _after_error(rejection))
+        return self._finish(message, result, TaskResultStatus.FAILED, _after_error(rejection), _BRIEF_SECONDS_MAX)
 
     def _fail_without_run(self, attempt: Attempt, message: Message | None, error: Exception) -> Outcome:
         """Ends an attempt whose task is malformed, forbidden or unknown. A newer worker may know an unknown one."""
@@ -193,24 +202,28 @@ class Runner:
         logger.error("task_not_run queue=%s attempt=%d: it %s. %s", attempt.queue, attempt.number, fate, outcome.reason)
         if is_final and message is not None and (results := self._backend.results) is not None:
             try:
-                self._with_database(partial(results.fail_job, attempt.queue, message, error), _BEGIN_SECONDS_MAX)
+                self._with_database(partial(results.fail_job, attempt.queue, message, error), _BRIEF_SECONDS_MAX)
             except Exception:
                 logger.exception("result_not_stored id=%r", message.id)
         return outcome
 
     def _with_database(self, action: Callable[[], T], seconds_max: float) -> T:
         """Calls `action`, and repeats it on a new connection while the database of the results is unavailable."""
+        results = self._backend.results
+        if results is None:
+            return action()
+        database = connections[results.database()]
+        if database.in_atomic_block:  # of a test, which a new connection would not be part of
+            return action()
         deadline = time.monotonic() + seconds_max
         failure_count = 0
         while True:
             try:
+                if not database.get_autocommit():  # a task has turned it off, so nobody would commit the result
+                    database.close()
                 return action()
             except _DATABASE_UNAVAILABLE as error:
-                results = self._backend.results
-                if results is None or time.monotonic() > deadline:
-                    raise
-                database = connections[results.database()]
-                if database.in_atomic_block:  # of a test, which a new connection would not be part of
+                if time.monotonic() > deadline:
                     raise
                 database.close()
                 failure_count += 1

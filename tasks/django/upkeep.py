@@ -2,12 +2,16 @@
 
 import logging
 import threading
-from collections.abc import Callable, Collection
+import time
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from django.db import connections
+from django.utils import timezone
 
 from .backend import KlammBackend
 from .schedule import Entry
@@ -20,14 +24,16 @@ logger = logging.getLogger(__name__)
 _INTERVAL_SECONDS: Final = 1
 _SENDS_MAX: Final = 500
 """For each queue and pass, so that a large backlog does not hold up the other steps."""
+_WATCH_SECONDS: Final = 10
+"""How long an attempt must be overdue. After an outage of the database or a jump of the clock, all are for a moment."""
 
 
 class Upkeep:
-    """Enqueues recurring tasks, sends tasks that their senders have left behind, and fails lost last attempts.
+    """Enqueues recurring tasks, sends tasks that their senders have left behind, and ends lost attempts.
 
     It sends only to the worker's own queues, because it may have no right to write to others.
 
-    :param last_attempts: returns the ids of the tasks whose last attempt this worker is running
+    :param running_ids: returns the ids of the tasks that this worker is running
     :raises ImproperlyConfigured: the schedule is not valid
     """
 
@@ -36,23 +42,44 @@ class Upkeep:
         backend: KlammBackend,
         results: "type[StoredResult]",
         queues: Collection[str],
-        last_attempts: Callable[[], Collection[str]],
+        running_ids: Callable[[], set[str]],
     ) -> None:
         self._backend = backend
         self._results = results
         self._queues = queues
-        self._last_attempts = last_attempts
+        self._running_ids = running_ids
+        self._were_running: set[str] = set()
+        self._overdue_since: dict[tuple[str, datetime], float] = {}  # by the id and the `lost_at` of a row
         self._entries = [entry for entry in backend.schedule() if entry.task.queue_name in queues]
         self._enqueued_until: dict[str, datetime] = {}  # by the name of the entry
         self._errors: dict[str, str] = {}  # the last one of each step that is failing
 
-    def run(self, is_stopping: Callable[[], bool], has_stopped: threading.Event) -> None:
-        """Repeats the steps until the worker's last task has ended. While it is stopping, it starts nothing new."""
-        while not has_stopped.wait(_INTERVAL_SECONDS):
-            self._try("confirm last attempts", self._confirm_last_attempts)
+    @contextmanager
+    def running(self, is_stopping: Callable[[], bool]) -> Iterator[None]:
+        """Repeats the steps in the background. While the worker is stopping, it only confirms its attempts.
+
+        That has a thread of its own, because a send can take seconds.
+        """
+        has_stopped = threading.Event()
+
+        def repeat(action: Callable[[], object]) -> None:
+            while not has_stopped.wait(_INTERVAL_SECONDS):
+                action()
+            connections.close_all()
+
+        def run_unless_stopping() -> None:
             if not is_stopping():
                 self.run_once()
+
+        self.run_once()  # before a burst can find the queues idle
         connections.close_all()
+        with ThreadPoolExecutor(2) as pool:
+            pool.submit(repeat, run_unless_stopping)
+            pool.submit(repeat, partial(self._try, "confirm the running tasks", self._confirm_attempts))
+            try:
+                yield
+            finally:
+                has_stopped.set()
 
     def run_once(self) -> None:
         """Takes each step once. An error is logged, and does not keep the other steps from running."""
@@ -61,7 +88,7 @@ class Upkeep:
         for queue in self._queues:
             send = partial(self._results.send_overdue, self._backend.alias, queue, self._backend.send, _SENDS_MAX)
             self._try(f"send the stored tasks of {queue}", send)
-        self._try("look for lost tasks", self._results.fail_lost_attempts)
+        self._try("look for lost tasks", self._end_lost_attempts)
 
     def enqueue_ticks(self, now: datetime) -> None:
         """Enqueues the recurring tasks that are due at this time."""
@@ -73,9 +100,21 @@ class Upkeep:
             self._backend.enqueue_tick(entry, tick)
         self._enqueued_until[entry.name] = now
 
-    def _confirm_last_attempts(self) -> None:
-        if result_ids := self._last_attempts():
-            self._results.confirm_last_attempts(result_ids)
+    def _confirm_attempts(self) -> None:
+        running_ids = self._running_ids()
+        slow_ids = running_ids & self._were_running  # short tasks need no confirmation
+        self._were_running = running_ids
+        if slow_ids:
+            self._results.confirm_attempts(slow_ids)
+
+    def _end_lost_attempts(self) -> None:
+        overdue_before = self._overdue_since
+        self._overdue_since = {}  # so that an error begins the watch again
+        for row in self._results.rows().filter(lost_at__lt=timezone.now()):
+            key = (row.id, row.lost_at)
+            self._overdue_since[key] = overdue_before.get(key, time.monotonic())
+            if key in overdue_before and time.monotonic() - overdue_before[key] >= _WATCH_SECONDS:
+                row.end_lost_attempt()
 
     def _try(self, step: str, action: Callable[[], object]) -> None:
         try:

@@ -66,9 +66,9 @@ class Worker:
         self.runner = Runner(backend)
         self.upkeep = None
         if backend.results is not None:
-            self.upkeep = Upkeep(backend, backend.results, sorted(names), self._ids_of_last_attempts)
+            self.upkeep = Upkeep(backend, backend.results, sorted(names), self._running_ids)
         self._id = f"{socket.gethostname()}:{os.getpid()}"
-        self._last_attempts: set[Job] = set()
+        self._running: set[Job] = set()
         self._admin = stack.enter_context(backend.connection.admin())
         if is_test and not self._admin.describe_cluster().is_test_cluster:  # the test's mocks would swallow real tasks
             advice = f"use the fixture klamm, and leave bootstrap_servers out of TASKS[{alias!r}] in tests"
@@ -85,8 +85,7 @@ class Worker:
         """Calls `run` for a job, and gives the job its outcome. Returns the result, if it was made in this process."""
         began_at = timezone.now().isoformat()
         attempt = Attempt(queue, job.delivery_count, job.is_last_attempt, self._id, began_at, job.value or b"")
-        if job.is_last_attempt:
-            self._last_attempts.add(job)
+        self._running.add(job)
         try:
             with job:  # after an unexpected exception, it logs that and releases the job
                 outcome = run(attempt)
@@ -94,13 +93,13 @@ class Worker:
                 return outcome.result
             return None
         finally:
-            self._last_attempts.discard(job)
+            self._running.discard(job)
 
-    def _ids_of_last_attempts(self) -> list[str]:
-        result_ids = []
-        for job in self._last_attempts.copy():
+    def _running_ids(self) -> set[str]:
+        result_ids = set()
+        for job in self._running.copy():
             with suppress(*MALFORMED):
-                result_ids.append(Message.decode(job.value).id)
+                result_ids.add(Message.decode(job.value).id)
         return result_ids
 
 

@@ -4,7 +4,7 @@
     -                    READY        a task is enqueued, in the caller's transaction
     READY, FAILED        RUNNING      a worker begins an attempt; a failed task may return from the dead letters
     RUNNING              SUCCESSFUL   the task has returned. This is final
-    RUNNING              READY        an attempt has failed or was postponed, and another one follows
+    RUNNING              READY        an attempt has failed, was lost or was postponed, and another one follows
     READY, RUNNING       FAILED       no attempt follows
     READY                CANCELLED    somebody cancels it. Django has no such status, so its result says FAILED
     FAILED, CANCELLED    READY        somebody retries it
@@ -31,6 +31,7 @@ from django.tasks.base import TaskError
 from django.utils import timezone
 
 from ....client import KafkaError, MessageSizeTooLargeError
+from ....proto.delays import DELAY_MS_MAX
 from ..errors import Cancelled, WorkerLost, task_error
 from ..library_names import RETURN_VALUE, set_return_value, update
 from ..message import ID_LENGTH_MAX, Message, parse_time
@@ -41,7 +42,7 @@ logger = logging.getLogger(__name__)
 SEND_TIME: Final = timedelta(seconds=5)
 """How long a row is left to the process that is sending it."""
 SILENCE_MAX: Final = timedelta(minutes=1)
-"""A last attempt has failed if its worker has not confirmed it for this long."""
+"""An attempt is lost if its worker has not confirmed it for this long."""
 
 _TIMES: Final = ("started_at", "last_attempted_at", "finished_at")
 
@@ -72,7 +73,7 @@ class StoredResult(models.Model):
     queue = models.CharField(max_length=255, db_default="")
     send_id = models.CharField(max_length=ID_LENGTH_MAX, db_default="")  # of the job that has claimed it
     send_at = models.DateTimeField(null=True, db_index=True)  # when a worker sends it; None once it is sent
-    fail_at = models.DateTimeField(null=True, db_index=True)  # when its last attempt counts as lost
+    lost_at = models.DateTimeField(null=True, db_index=True)  # when its running attempt counts as lost
 
     class Meta:
         verbose_name = "task"
@@ -117,10 +118,11 @@ class StoredResult(models.Model):
     def prune(cls, days: float) -> int:
         """Deletes the results that have not changed for this long since they were due, and returns their number.
 
-        It keeps tasks that are not sent yet, and the last hour's runs of recurring tasks, which would be made again.
+        It keeps tasks that are running or not sent yet, and the last hour's runs of recurring tasks, which would be
+        made again.
         """
         now = timezone.now()
-        old = cls.rows().filter(used_at__lt=now - timedelta(days=days), send_at=None)
+        old = cls.rows().filter(used_at__lt=now - timedelta(days=days), send_at=None, lost_at=None)
         count, _ = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX).delete()
         return int(count)
 
@@ -176,17 +178,19 @@ class StoredResult(models.Model):
     @classmethod
     def begin(cls, result: TaskResult, send_id: str, *, is_last_attempt: bool) -> bool:
         """Stores a running result. Returns False if the task has succeeded, is cancelled, or belongs to another job."""
-        fail_at = timezone.now() + SILENCE_MAX if is_last_attempt else None
-        columns = {"send_id": send_id, "send_at": None, "fail_at": fail_at, **_columns(result)}
+        columns = _columns(result, is_last_attempt=is_last_attempt)
+        columns |= {"send_id": send_id, "send_at": None, "lost_at": timezone.now() + SILENCE_MAX}
         if cls._runnable(result.id, result.task.queue_name, send_id).update(**columns):
             return True
+        if result.id.startswith(TICK_PREFIX):  # a row for a forged id would keep the real tick from running
+            return not cls.rows().filter(id=result.id).exists()
         _, is_new = cls.rows().get_or_create(id=result.id, defaults=columns)  # it was pruned, or never stored
         return bool(is_new)
 
     @classmethod
     def finish(cls, result: TaskResult, send_id: str) -> None:
         """Stores the result of an attempt."""
-        cls._runnable(result.id, result.task.queue_name, send_id).update(fail_at=None, **_columns(result))
+        cls._runnable(result.id, result.task.queue_name, send_id).update(lost_at=None, **_columns(result))
 
     @classmethod
     def fail_job(cls, queue: str, message: Message, error: Exception) -> None:
@@ -200,24 +204,25 @@ class StoredResult(models.Model):
         return rows.exclude(state__in=(State.SUCCESSFUL, State.CANCELLED))
 
     @classmethod
-    def confirm_last_attempts(cls, result_ids: Collection[str]) -> None:
-        """Notes that the worker of these last attempts is alive."""
-        cls.rows().filter(id__in=result_ids, fail_at__isnull=False).update(fail_at=timezone.now() + SILENCE_MAX)
+    def confirm_attempts(cls, result_ids: Collection[str]) -> None:
+        """Notes that the worker of these running tasks is alive."""
+        cls.rows().filter(id__in=result_ids, lost_at__isnull=False).update(lost_at=timezone.now() + SILENCE_MAX)
 
-    @classmethod
-    def fail_lost_attempts(cls) -> None:
-        """Fails the tasks whose whole worker has died in their last attempt. No worker gets these jobs again."""
-        for row in cls.rows().filter(fail_at__lt=timezone.now()):
-            if row.fail(WorkerLost("its worker has stopped responding in the last attempt")):
-                logger.error("task_lost id=%s path=%s: its worker has died in the last attempt", row.id, row.task)
+    def end_lost_attempt(self) -> None:
+        """Ends an attempt whose whole worker has died. After the last one, no worker would get this job again."""
+        error = WorkerLost("its worker has stopped responding")
+        if not self.details.get("is_last_attempt"):
+            details = {"status": TaskResultStatus.READY, "errors": self._errors_with(error)}
+            self._replace(details, state=State.READY, lost_at=None)
+        elif self.fail(error):
+            logger.error("task_lost id=%s path=%s: its worker has died in the last attempt", self.id, self.task)
 
     # --- changes by others -------------------------------------------------------------------------------------------
 
     def fail(self, error: Exception, state: str = State.FAILED) -> bool:
         """Ends this task with an error, even if its code is gone. Returns False if the row has changed meanwhile."""
-        errors = [*self.details["errors"], asdict(task_error(error))]
-        details = {"status": TaskResultStatus.FAILED, "finished_at": timezone.now(), "errors": errors}
-        return self._replace(details, state=state, send_at=None, fail_at=None)
+        details = {"status": TaskResultStatus.FAILED, "finished_at": timezone.now(), "errors": self._errors_with(error)}
+        return self._replace(details, state=state, send_at=None, lost_at=None)
 
     def cancel(self, reason: str = "the task was cancelled") -> bool:
         """Cancels this task if it is waiting for an attempt. Returns False if it is running or has ended."""
@@ -230,22 +235,26 @@ class StoredResult(models.Model):
         details = {"status": TaskResultStatus.READY, "finished_at": None}
         return self._replace(details, state=State.READY, send_id="", send_at=timezone.now() + SEND_TIME)
 
+    def _errors_with(self, error: Exception) -> list[dict[str, str]]:
+        return [*self.details["errors"], asdict(task_error(error))]
+
     def _replace(self, details: dict[str, Any], **columns: Any) -> bool:
         """Changes this row, unless somebody else has done so since it was read."""
         columns["data"] = json.dumps(self.details | details, default=str)
         columns["used_at"] = _used_at(self.message.run_after)
-        if not self.rows().filter(id=self.id, data=self.data, fail_at=self.fail_at).update(**columns):
+        if not self.rows().filter(id=self.id, data=self.data, lost_at=self.lost_at).update(**columns):
             return False
         for name, value in columns.items():
             setattr(self, name, value)
         return True
 
 
-def _columns(result: TaskResult) -> dict[str, Any]:
+def _columns(result: TaskResult, *, is_last_attempt: bool = False) -> dict[str, Any]:
     task = result.task
     details = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
     details["errors"] = [asdict(error) for error in result.errors]
     details["queue"] = task.queue_name  # processes of the previous release read it here during an upgrade
+    details["is_last_attempt"] = is_last_attempt
     details["message"] = Message.of(result).encode()
     return {
         "data": json.dumps(details, default=str),
@@ -258,5 +267,6 @@ def _columns(result: TaskResult) -> dict[str, Any]:
 
 
 def _used_at(run_after: datetime | None) -> datetime:
-    now = timezone.now()
-    return max(now, run_after or now)
+    now: datetime = timezone.now()
+    wait_s = 0 if run_after is None else run_after.timestamp() - now.timestamp()  # only one of them may have a zone
+    return now + timedelta(seconds=min(max(0, wait_s), DELAY_MS_MAX / 1000))

@@ -336,14 +336,34 @@ def test_a_task_and_its_processes_end_when_the_worker_is_killed(klamm: Kit, site
 
 
 @pytest.mark.full
-def test_a_worker_exits_if_new_processes_cannot_load_the_site(klamm: Kit, site: Site, checks: None) -> None:
+@pytest.mark.parametrize(
+    ("code", "hint"),
+    [("import a_missing_module", "a_missing_module"), ("import os; os.kill(os.getpid(), 9)", "signal 9")],
+)
+def test_a_worker_exits_if_new_processes_cannot_load_the_site(
+    klamm: Kit, site: Site, checks: None, code: str, hint: str
+) -> None:
     klamm.queue("default")
     worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
     seed(klamm, "checks.tasks.wait", [0])
     worker.wait_for_output("began")
-    (site.folder / "mails" / "tasks.py").write_text("import a_missing_module", encoding="utf-8")
+    (site.folder / "mails" / "tasks.py").write_text(code, encoding="utf-8")
     (site.folder / "go").touch()
-    assert worker.wait() == 1 and "a_missing_module" in worker.output
+    assert worker.wait() == 1 and hint in worker.output
+
+
+@pytest.mark.full
+def test_a_worker_stops_while_a_new_process_hangs(klamm: Kit, site: Site, checks: None) -> None:
+    klamm.queue("default")
+    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
+    seed(klamm, "checks.tasks.wait", [0])
+    worker.wait_for_output("began")
+    hanging_import = "import time; print('importing', flush=True); time.sleep(600)"
+    (site.folder / "mails" / "tasks.py").write_text(hanging_import, encoding="utf-8")
+    (site.folder / "go").touch()
+    worker.wait_for_output("importing")
+    os.kill(worker.pid, signal.SIGTERM)
+    assert worker.wait() == 0
 
 
 @pytest.mark.full

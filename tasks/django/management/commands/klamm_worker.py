@@ -2,7 +2,6 @@
 
 import math
 import signal
-import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -13,13 +12,12 @@ from typing import Any, Final
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import BaseCommand, CommandError
 from django.db import Error as DatabaseError
-from django.db import connections
 from django.tasks.exceptions import InvalidTaskBackend
 
 from .....client import KafkaError
-from ...child import ChildStartError, Limits
+from ...child import Limits
 from ...logs import show_failures_by_default
-from ...slots import run_in_children, run_in_thread
+from ...slots import ChildStartError, run_in_children, run_in_thread
 from ...stop_signals import handling_stop_signals
 from ...worker import Worker
 
@@ -81,14 +79,7 @@ class Command(BaseCommand):
         print(f"Running the tasks of: {', '.join(worker.consumers)}", flush=True)
         with ExitStack() as stack:
             if worker.upkeep is not None:
-                worker.upkeep.run_once()  # before a burst can find the queues idle
-                connections.close_all()
-                has_stopped = threading.Event()
-                upkeep = threading.Thread(target=worker.upkeep.run, args=(lambda: self._is_stopping, has_stopped))
-                upkeep.start()
-                stack.callback(upkeep.join)
-                stack.callback(has_stopped.set)
-
+                stack.enter_context(worker.upkeep.running(lambda: self._is_stopping))
             pool = stack.enter_context(ThreadPoolExecutor(len(slots)))
             loops = [pool.submit(slot) for slot in slots]
             try:
@@ -121,7 +112,7 @@ def _check_options(options: dict[str, Any]) -> None:
 def _check_results(worker: Worker) -> None:
     if (results := worker.backend.results) is not None:
         try:
-            results.rows().first()
+            results.rows().filter(id="").first()
         except DatabaseError as error:
             raise CommandError(
                 f"cannot read the results. If the database runs, try `manage.py migrate`. {error}"

@@ -8,7 +8,7 @@ FIELDS = {
     "queue": models.CharField(max_length=255, db_default=""),
     "send_id": models.CharField(max_length=64, db_default=""),
     "send_at": models.DateTimeField(null=True, db_index=True),
-    "fail_at": models.DateTimeField(null=True, db_index=True),
+    "lost_at": models.DateTimeField(null=True, db_index=True),
 }
 
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
-from checks.tasks import add, say
+from checks.tasks import add, change_arguments, leave_autocommit_off, say
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
 from django.core.management.base import SystemCheckError
@@ -17,7 +17,8 @@ from django.tasks import default_task_backend
 from django.utils import timezone
 from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
 from klamm.tasks.connection import Connection
-from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks
+from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks, upkeep
+from klamm.tasks.django.library_names import update
 from klamm.tasks.django.message import Message
 from klamm.tasks.django.results.models import StoredResult
 from klamm.tasks.django.schedule import Entry
@@ -204,18 +205,56 @@ def test_the_result_of_a_task_that_is_gone_fails(queue, monkeypatch):
 
 
 @with_commits
-def test_a_last_attempt_fails_only_when_nobody_confirms_it(queue):
+def test_an_attempt_is_lost_only_if_nobody_confirms_it(queue, monkeypatch):
+    monkeypatch.setattr(upkeep, "_WATCH_SECONDS", 0)
     with outage():
-        alive, lost, early = (add.enqueue(number, 0) for number in range(3))
-    for result in (alive, lost, early):
-        object.__setattr__(result, "status", "RUNNING")
+        results = alive, last, early = [add.enqueue(number, 0) for number in range(3)]
+    for result in results:
+        update(result, status="RUNNING")
         StoredResult.begin(result, "", is_last_attempt=result is not early)
-    with later(seconds=50):
-        StoredResult.confirm_last_attempts([alive.id])
-    with later(seconds=100):
-        do_upkeep()
-    assert [add.get_result(result.id).status for result in (alive, lost, early)] == ["RUNNING", "FAILED", "RUNNING"]
-    assert add.get_result(lost.id).errors[0].exception_class is WorkerLost
+
+    def statuses():
+        return [add.get_result(result.id).status for result in results]
+
+    with ExitStack() as stack, later(hours=1):  # as after an outage of the database, or a change of the clocks
+        worker = Worker("default", (), stack)
+        worker.upkeep.run_once()
+        assert statuses() == ["RUNNING"] * 3
+        StoredResult.confirm_attempts([alive.id])
+        worker.upkeep.run_once()
+    assert statuses() == ["RUNNING", "FAILED", "READY"]
+    assert add.get_result(last.id).errors[0].exception_class is WorkerLost
+    assert StoredResult.prune(days=-1) == 2
+
+
+def test_a_task_that_changes_its_arguments_does_not_change_its_result(queue):
+    result = change_arguments.enqueue([1, 2, 3], {})
+    run_due_tasks()
+    stored = change_arguments.get_result(result.id)
+    assert (stored.status, stored.args) == ("SUCCESSFUL", [[1, 2, 3], {}])
+
+
+@with_commits
+def test_a_task_that_leaves_autocommit_off_has_its_result(queue):
+    result = leave_autocommit_off.enqueue()
+    run_due_tasks()
+    connection.rollback()
+    transaction.set_autocommit(True)
+    assert leave_autocommit_off.get_result(result.id).status == "SUCCESSFUL"
+
+
+@pytest.mark.parametrize("field", ["run_after", "enqueued_at"])
+def test_a_time_that_no_database_can_return_is_not_stored(klamm, queue, field):
+    record = {"id": "0", "task": "checks.tasks.add", "args": [1, 2], "kwargs": {}, field: "9999-12-31T23:59:59-12:00"}
+    klamm.topic("default").seed([record])
+    assert run_due_tasks() == []
+    assert not StoredResult.objects.exists()
+
+
+def test_a_time_with_a_zone_works_without_use_tz(queue, settings):
+    settings.USE_TZ = False
+    add.using(run_after=datetime.now(UTC)).enqueue(1, 2)
+    assert values(run_due_tasks()) == [3]
 
 
 def test_each_failure_is_logged_once(queue, caplog):
@@ -257,6 +296,16 @@ def test_each_tick_makes_one_task(queue, settings):
     assert run_due_tasks(now=datetime(2030, 1, 1, 7, 30)) == []
     assert values(run_due_tasks(now=datetime(2030, 1, 2, 7, 59))) == [3]
     assert run_due_tasks(now=datetime(2030, 1, 3, 8, 1)) == []
+
+
+def test_a_record_cannot_take_the_id_of_a_tick(klamm, queue, settings):
+    entry = {"cron": "0 7 * * *", "args": [1, 2]}
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"checks.tasks.add": entry}}}}
+    tick = timezone.make_aware(datetime(2030, 1, 1, 7, 0)).astimezone(UTC)
+    result_id = Entry.parse("default", "checks.tasks.add", entry).result_id(tick)
+    klamm.topic("default").seed([{"id": result_id, "task": "checks.tasks.add", "args": [0, 0], "kwargs": {}}])
+    run_due_tasks()
+    assert values(run_due_tasks(now=tick)) == [3]
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from django.db import connection
+from django.db import connection, transaction
 from django.tasks import task
 
 
@@ -81,3 +81,14 @@ def use_processes():
         child.join()
         exit_codes.add(child.exitcode)
     note(f"children ended with {exit_codes}, start method {multiprocessing.get_start_method(allow_none=True)}")
+
+
+@task
+def change_arguments(items, options):
+    items.pop()
+    options[1, 2] = "a key that JSON does not have"
+
+
+@task
+def leave_autocommit_off():
+    transaction.set_autocommit(False)
