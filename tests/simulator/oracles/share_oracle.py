@@ -67,10 +67,10 @@ class RunningJob(NamedTuple):
 
 def values_of(acquisition: Acquisition) -> dict[int, bytes | None]:
     """The records in the batches, by offset."""
-    return _values_in(acquisition.batches)
+    return values_in(acquisition.batches)
 
 
-def _values_in(data: bytes) -> dict[int, bytes | None]:
+def values_in(data: bytes) -> dict[int, bytes | None]:
     return {
         record.offset: record.value
         for position, header in batches(data)
@@ -313,7 +313,7 @@ def _value_at(led: LedPartition, offset: int) -> bytes | None:
     """None if the record is damaged or gone."""
     log = led.partition.log
     try:
-        return _values_in(log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)).get(offset)
+        return values_in(log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)).get(offset)
     except KafkaError:
         return None
 

@@ -160,6 +160,7 @@ async def unclean(world: ShareWorld) -> None:
         await broker.kill()
         await asyncio.sleep(0.6)
         world.note(f"unclean election: {world.controller.elect(JOBS, 0, unclean=True).name}")
+        world.note_revived_records()
     world.cuts_calls = True
     world.reconnect_all()
     if not broker.running:

@@ -29,7 +29,7 @@ from klamm.proto.records.codec import read_batch
 from klamm.proto.records_pb2 import ReadRequest, Record
 from simulator.ledger import Place
 from simulator.oracles.breach import Breach
-from simulator.oracles.share_oracle import ShareOracle
+from simulator.oracles.share_oracle import ShareOracle, values_in
 from simulator.oracles.stored_share_oracle import StoredShareOracle
 from simulator.oracles.transactions.listening import STATE_TOPIC
 from simulator.worlds.share_broker import ShareBroker
@@ -78,6 +78,7 @@ class ShareWorld(TransactionWorld):
         # Deleted records come back if all replicas are killed before a checkpoint. The group need not go back for them.
         self.deleted_below: dict[int, int] = {}
         self.job_numbers = itertools.count()
+        self._revived: set[tuple[int, bytes | None]] = set()  # offsets and values
         self.producer_connection = self.new_connection()
         self.is_resetting = self.is_damaged = self.has_lost_records = False
         self._member_numbers = itertools.count()
@@ -228,6 +229,19 @@ class ShareWorld(TransactionWorld):
     def _leader(self, topic: str) -> ShareBroker:
         return self.brokers[self.partition(topic, 0).leader or min(self.brokers)]
 
+    def note_revived_records(self) -> None:
+        """Call it after an unclean election. It notes the exception of rule S3: records in the new leader's log that
+        were never committed, at offsets where the group has got other records.
+        """
+        leader = self.partition(JOBS, 0).leader
+        if leader is None:
+            return
+        delivered = {offset: value for number, offset, value in self.oracle.jobs if number == 0}
+        for path, data in self.brokers[leader].disk.contents().items():
+            if f"/{JOBS}-0/" in path and path.endswith(".log"):
+                values = values_in(data).items()
+                self._revived |= {(offset, value) for offset, value in values if delivered.get(offset, value) != value}
+
     async def _check_end(self, has_copy: Callable[[Record], bool] = lambda _: False) -> None:
         required, aborted = [], []
         for _, number in self.outputs:
@@ -239,6 +253,7 @@ class ShareWorld(TransactionWorld):
             offsets = {record.offset for record in visible}
             aborted += [record for record in everything if record.offset not in offsets]
         required = [record for record in required if not has_copy(record)]
+        required = [record for record in required if (record.offset, record.value) not in self._revived]
         self.oracle.check_end(required, aborted, await self._read(DEAD_LETTERS, 0, read_committed=False))
 
     def _compacted_anywhere(self, number: int, records: list[Record]) -> set[int]:
