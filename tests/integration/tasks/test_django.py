@@ -11,8 +11,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
-import tomllib
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -23,6 +21,7 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
+from harness.django_environment import NoPythonForDjangoError, create_django_environment
 from harness.free_ports import free_range
 from harness.least_rights import User, documented_rights
 from harness.postgres import NoPostgresError, Postgres, postgres
@@ -31,32 +30,19 @@ from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
 from klamm.client import Admin
 from klamm.testing import Kit, LocalCluster, Program
-from versions.run import UV, find_python
 
 pytestmark = pytest.mark.integration
 
 EXAMPLE = ROOT / "examples" / "django_site"
-NEWER = ("3.12", "3.13", "3.14", "3.15")
-TOOLS = ("gunicorn", "psycopg[binary]", "pytest-django")
 CASES = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 --ds more_settings"
 
 
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("django")
-    python = sys.executable if sys.version_info >= (3, 12) else next(filter(None, map(find_python, NEWER)), None)
-    if python is None:
-        if not shutil.which("micromamba"):
-            pytest.skip("Django 6 needs Python 3.12 or newer, or micromamba to install it")
-        run_shell("micromamba create --quiet --yes --prefix ./python --channel conda-forge python=3.12", folder)
-        python = folder / "python" / "bin" / "python"
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    packages = [*project["dependencies"], *project["optional-dependencies"]["django"], *TOOLS]
-    subprocess.run([UV, "--quiet", "venv", "--python", python, folder / "venv"], check=True)
-    subprocess.run([UV, "--quiet", "pip", "install", "--python", folder / "venv", *packages], check=True)
-    [installed] = folder.glob("venv/lib/python*/site-packages")
-    (installed / "klamm").symlink_to(ROOT)
-    return folder / "venv"
+    try:
+        return create_django_environment(tmp_path_factory.mktemp("django"))
+    except NoPythonForDjangoError as error:
+        pytest.skip(str(error))
 
 
 class Site:
