@@ -6,12 +6,13 @@ with postgres() as server:
 
 from __future__ import annotations
 
+import csv
 import os
 import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -29,7 +30,8 @@ class NoPostgresError(Exception):
 class Postgres:
     """One server on a free port of the loopback interface. It trusts every client."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, variables: Mapping[str, str] | None = None) -> None:
+        self._environment = {**os.environ, **(variables or {})}
         self._programs = _programs()
         self._folder = folder
         self._owner: dict[str, Any] = {}
@@ -54,7 +56,9 @@ class Postgres:
         """Returns once the server takes connections. After `stop`, it comes back at the same port."""
         options = ["-D", ".", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", "-F"]  # -F: without fsync
         command = [self._programs / "postgres", *options]
-        self._process = subprocess.Popen(command, cwd=self._folder, stderr=subprocess.DEVNULL, **self._owner)
+        self._process = subprocess.Popen(
+            command, cwd=self._folder, env=self._environment, stderr=subprocess.DEVNULL, **self._owner
+        )
         wait_for(lambda: self._client("pg_isready").returncode == 0)
 
     def stop(self) -> None:
@@ -70,19 +74,25 @@ class Postgres:
         engine = "django.db.backends.postgresql"
         return {"ENGINE": engine, "NAME": name, "USER": USER, "HOST": "127.0.0.1", "PORT": self.port}
 
+    def query(self, database: str, statement: str) -> list[list[str]]:
+        """Returns the rows of a query, with each value as text."""
+        done = self._client("psql", "--no-psqlrc", "--csv", "--tuples-only", "--command", statement, database)
+        assert done.returncode == 0, done.stderr.decode()
+        return list(csv.reader(done.stdout.decode().splitlines()))
+
     def _client(self, program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
         command = [self._programs / program, "-h", "127.0.0.1", "-p", str(self.port), "-U", USER, *arguments]
         return subprocess.run(command, capture_output=True, check=False)
 
 
 @contextmanager
-def postgres() -> Iterator[Postgres]:
-    """Runs a new server.
+def postgres(variables: Mapping[str, str] | None = None) -> Iterator[Postgres]:
+    """Runs a new server, with these additional environment variables.
 
     :raises NoPostgresError: it is not installed
     """
     with tempfile.TemporaryDirectory(prefix="postgres-") as folder:  # only root can enter the folders of pytest
-        server = Postgres(Path(folder))
+        server = Postgres(Path(folder), variables)
         try:
             server.start()
             yield server
