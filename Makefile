@@ -121,7 +121,7 @@ simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS
 bench: dev  ## measure Klamm alone, beside Apache Kafka or beside an earlier commit; ROWS="sdk jobs" selects rows, OPTIONS=--help says more
 	PYTHONPATH=tests $(BIN)/python -m benchmarks $(ROWS) $(OPTIONS)
 
-chaos: dev  ## inject faults into a cluster of real processes and check the results; takes MINUTES=2 or ROUNDS, SEED, SECURE=yes or no, and CAMPAIGN=chaos, registry, queues, service, damage, bucket or soak
+chaos: dev  ## inject faults into a cluster of real processes and check the results; takes MINUTES=2 or ROUNDS, SEED, SECURE=yes or no, and CAMPAIGN=chaos, registry, queues, service, django, damage, bucket or soak
 	PYTHONPATH=tests $(BIN)/python -m campaigns $(or $(CAMPAIGN),chaos) $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SEED),--seed $(SEED)) \
 	  $(if $(SECURE),$(if $(filter no,$(SECURE)),--no-secure,--secure))

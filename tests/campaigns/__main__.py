@@ -25,6 +25,7 @@ from campaigns.bucket.campaign import BUCKET
 from campaigns.chaos.campaign import CHAOS
 from campaigns.cluster.guard import new_folder, sweep_dead_campaigns
 from campaigns.damage.campaign import DAMAGE
+from campaigns.django.campaign import DJANGO
 from campaigns.queues.campaign import QUEUES
 from campaigns.registry.campaign import REGISTRY
 from campaigns.runner import Campaign, run
@@ -37,6 +38,7 @@ CAMPAIGNS: Final[dict[str, Campaign[Any]]] = {
     "registry": REGISTRY,
     "queues": QUEUES,
     "service": SERVICE,
+    "django": DJANGO,
     "damage": DAMAGE,
     "bucket": BUCKET,
     "soak": SOAK,
