@@ -34,6 +34,7 @@ class MetadataRefresher:
         self._urgent = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._closed = False
+        self._is_failing = False
         self.to_create: set[str] = set()
         """The next refresh asks the cluster to create these topics."""
 
@@ -73,8 +74,12 @@ class MetadataRefresher:
                 await cluster.refresh(missing, create=True)
             await cluster.refresh()
         except KafkaError as error:
-            logger.warning("metadata_refresh_failed error=%s", error)
+            level = logging.DEBUG if self._is_failing else logging.WARNING  # an outage must not fill the log
+            logger.log(level, "metadata_refresh_failed error=%s", error)
+            self._is_failing = True
             await self._rest()
+        else:
+            self._is_failing = False
         if cluster.cache.version != known:
             self._backoff.reset()
         self._task = None
