@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import threading
 import weakref
@@ -10,7 +11,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import Any, Final
 
-from ..client import Admin, KafkaConfigurationError, ShareConsumer
+from ..client import Admin, AsyncAdmin, KafkaConfigurationError, ShareConsumer
 from ..client.arguments import CommonArguments, ProducerArguments, ShareConsumerArguments, invalid
 from ..client.produce.config import ProducerConfig, producer_config
 from ..client.produce.inbox import to_inbox
@@ -28,6 +29,7 @@ _ARGUMENTS: Final = frozenset(
     # The queue names the group, and the frameworks encode their jobs themselves.
     if name not in ("group_id", "transactional_id", "registry") and not name.startswith(("key_", "value_"))
 )
+_QUEUE_OPTIONS: Final = frozenset(inspect.signature(AsyncAdmin.ensure_queue).parameters) - {"self", "name", "topics"}
 _TOPIC: Final = re.compile(r"(?!__|dlq\.)[a-zA-Z0-9._-]{1,241}")  # with ".delayed", it must still be a topic's name
 _connections: Final[weakref.WeakSet[Connection]] = weakref.WeakSet()
 
@@ -54,6 +56,9 @@ class Connection:
         if unknown := sorted(arguments.keys() - _ARGUMENTS):
             valid = sorted({*_ARGUMENTS, "prefix", "queue_options", "send_timeout_ms"})
             raise KafkaConfigurationError(f"{unknown[0]}: there is no such option; use one of {', '.join(valid)}")
+        if unknown := sorted(set(queue_options or ()) - _QUEUE_OPTIONS):
+            valid = sorted(_QUEUE_OPTIONS)
+            raise KafkaConfigurationError(f"queue_options has no {unknown[0]!r}; use one of {', '.join(valid)}")
         if type(send_timeout_ms) is not int or send_timeout_ms < 1:
             raise invalid("send_timeout_ms", send_timeout_ms, "a whole number of at least 1")
         self._prefix = prefix

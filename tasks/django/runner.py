@@ -220,6 +220,7 @@ class Runner:
         while True:
             try:
                 if not database.get_autocommit():  # a task has turned it off, so nobody would commit the result
+                    logger.error("transaction_rolled_back: a task has left autocommit off; uncommitted writes are lost")
                     database.close()
                 return action()
             except _DATABASE_UNAVAILABLE as error:

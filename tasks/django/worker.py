@@ -58,9 +58,12 @@ class Worker:
         if not isinstance(backend, KlammBackend):
             raise InvalidTaskBackend(f"the BACKEND of TASKS[{alias!r}] is not klamm.tasks.django.KlammBackend")
         names = set(queues or backend.queues)
-        are_allowed = not backend.queues or names <= backend.queues  # an empty QUEUES allows every name
-        if not names or not are_allowed:
-            raise InvalidTaskBackend(f"name queues that TASKS[{alias!r}] allows; its QUEUES: {sorted(backend.queues)}")
+        if not names:
+            raise InvalidTaskBackend(f"name a queue, because the QUEUES of TASKS[{alias!r}] are empty")
+        if backend.queues and (unknown := sorted(names - backend.queues)):  # an empty QUEUES allows every name
+            raise InvalidTaskBackend(
+                f"{unknown[0]!r} is not in the QUEUES of TASKS[{alias!r}]: {sorted(backend.queues)}"
+            )
 
         self.backend = backend
         self.runner = Runner(backend)

@@ -347,6 +347,7 @@ def test_a_new_worker_makes_up_only_for_the_latest_tick():
         ({"schedule": ["checks.tasks.hand_on"]}, "dictionary"),
         ({"database": "missing"}, "missing"),
         ({"servers": "here"}, "servers"),
+        ({"queue_options": {"attempt": 3}}, "attempts"),
     ],
 )
 def test_a_mistake_fails_the_system_checks(settings, options, hint):
