@@ -133,7 +133,8 @@ class _Lease:
         lease._topics = self._topics
         for record in asked.kept:
             kept[record.topic, record.partition].add(record.offset)
-        self.member.keep_only({_name_of(each): kept[each.topic, each.partition] for each in asked.partitions})
+        kept_by_name = {_name_of(wanted): kept[wanted.topic, wanted.partition] for wanted in asked.partitions}
+        self.member.keep_only(kept_by_name)
         return lease
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
