@@ -11,6 +11,7 @@ from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, grpc_service
 from harness.metadata_cluster import cluster_of
 from klamm.broker.access.problems import hide_topics
+from klamm.broker.groups.epoch_floor import EpochFloor
 from klamm.cluster.problems import Problems
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
@@ -57,6 +58,7 @@ def test_describe_cluster_hides_topics_in_the_reports_of_the_broker_and_of_the_c
         replica_manager=SimpleNamespace(
             partitions=SimpleNamespace(problems=problems), log_dirs=SimpleNamespace(is_for_tests=False)
         ),
+        groups=SimpleNamespace(epoch_floor=EpochFloor(lambda: cluster.image, FakeClock())),
         authorization=Authorization(enabled=True, allows_without_entries=True),
         image=lambda: cluster.image,
     )
