@@ -36,6 +36,7 @@ class Claims:
         self._partition = partition
         self._reader = reader
         self._undecided: dict[AttachedMember, dict[int, Claim]] = {}  # by offset
+        self._blocked_at: tuple[int, int] | None = None  # the ends of the state and the reader, while all claims wait
 
     def __bool__(self) -> bool:
         return bool(self._undecided)
@@ -44,6 +45,7 @@ class Claims:
         """Replaces the member's undecided claims. No member can hold more records than the partition has locks."""
         count_max = self._context.settings(self._group_id).share_partition_max_record_locks
         self._undecided[member] = {claim.offset: claim for claim in islice(claims, count_max)}
+        self._blocked_at = None
 
     def forget(self, member: AttachedMember) -> None:
         self._undecided.pop(member, None)
@@ -58,6 +60,9 @@ class Claims:
         that other clients are served in between.
         """
         core.advance_log_start(self._partition.start_offset, self._partition.gaps)
+        end_offsets = core.end_offset, self._reader.end_offset
+        if end_offsets == self._blocked_at:
+            return True
         unread_offsets = []
         for member, claims in tuple(self._undecided.items()):
             for claim in tuple(claims.values()):
@@ -73,6 +78,9 @@ class Claims:
                     self._context.refused_claims += 1
             if not claims:
                 del self._undecided[member]
+        if core.end_offset >= self._reader.end_offset:  # a transaction is open, or a new leader's high watermark lags
+            self._blocked_at = end_offsets
+            return True
         return not unread_offsets or not self._read_on(core, max(unread_offsets) + 1)
 
     def _is_in_log(self, claim: Claim) -> bool:
@@ -86,8 +94,6 @@ class Claims:
         Only the log shows which offsets have no job for this group, and how often a copy from the ladder has failed.
         """
         offset = core.end_offset
-        if offset >= self._reader.end_offset:  # a new leader's high watermark may lag
-            return False
         read = self._reader.read(offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True)
         if isinstance(read, Read):
             core.take_in(with_copies(core, read, self._group_id), end_offset)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 from uuid import uuid4
 
 import pytest
 from harness.kafka_listener import soon
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.gateway.job_claim import decode_claim, encode_claim
+from klamm.broker.shares.claims import Claims
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Claim, Demand, FetchLimits, LogSlice
 from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.share_member import ShareMember
@@ -118,3 +120,19 @@ async def test_s10_a_leader_that_a_member_has_left_for_its_successor_keeps_the_l
     worker.stop_fetching([it.partition()])
     await it.fill(1)
     assert await fetch_offsets(it.member("other")) == [1]
+
+
+@with_share_leader()
+async def test_claims_that_must_wait_are_not_checked_again_by_each_fetch(it: ShareLeader) -> None:
+    it.configure(share_isolation_level="read_committed")
+    await it.fill(1, transactional=True, producer_id=ProducerId(7), producer_epoch=ProducerEpoch(0), base_sequence=0)
+    worker = it.member("worker")
+    with patch.object(Claims, "_is_in_log", return_value=True) as is_in_log:
+        worker.claim(it.partition(), 0, [Claim(0, 0, 1)])
+        await soon(lambda: is_in_log.called)
+        is_in_log.reset_mock()
+        assert await worker.acquire(FetchLimits(1, True, 1 << 20, 1, 0)) == []
+        assert not is_in_log.called
+
+    it.configure(share_isolation_level="read_uncommitted")
+    await soon(lambda: it.share_manager.context.granted_claims == 1)
