@@ -71,6 +71,7 @@ class JobSource:
         self._links = links
         self._leader = leader
         self._partitions: Sequence[ForwardedPartition] = ()
+        self._confirmed_partitions: Sequence[ForwardedPartition] = ()  # those that the leader has for the session
         self._session: Session | None = None
         self._opening = asyncio.Lock()
         self._has_backlog = True
@@ -83,9 +84,24 @@ class JobSource:
         """Tells the leader of changed partitions or leader epochs, and claims the jobs that the client has there."""
         if partitions == self._partitions:
             return
+        had_partitions = bool(self._partitions)
         self._partitions = partitions
-        if self._session is not None:
+        if partitions and had_partitions:  # `run` sends the first ones
+            self._links.spawn(self._send_partitions())
+        elif self._session is not None:
             self._session.link.tell(self._open_request(self._session))
+
+    async def _send_partitions(self) -> None:
+        """Tries until the leader has the partitions and claims. `run` does nothing while the client wants no jobs."""
+        backoff = Backoff()
+        while self._partitions:
+            try:
+                await self._open()
+                return
+            except KafkaError as error:
+                if not error.retriable:  # the client hears of it with its next request
+                    return
+            await backoff.pause()
 
     def close(self, *, is_interrupted: bool) -> None:
         """Releases all jobs that were taken here, unless the cluster has interrupted the stream. Those that are still
@@ -149,7 +165,7 @@ class JobSource:
                 await backoff.pause()
 
     async def _open(self) -> Session:
-        """Returns the session. It opens one if there is none, or if its link has ended."""
+        """Returns the session, once the leader has its partitions. It opens one if there is none on a live link."""
         async with self._opening:
             if not self._partitions:
                 raise ShareSessionNotFoundError
@@ -157,11 +173,15 @@ class JobSource:
             session = self._session
             if session is None or session.link is not link:
                 session = self._session = Session(link, uuid.uuid4().hex)
+                self._confirmed_partitions = ()
+            partitions = self._partitions
+            if partitions is not self._confirmed_partitions:
                 try:
                     await ask(link, self._open_request(session), ACKNOWLEDGE_MS)
                 except KafkaError:
                     self._end_session()
                     raise
+                self._confirmed_partitions = partitions
             return session
 
     def _open_request(self, session: Session) -> ForwardedRequest:
