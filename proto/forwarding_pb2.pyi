@@ -571,7 +571,7 @@ class ForwardedAcknowledgement(_message.Message):
     reason: _builtins.str
     delay_ms: _builtins.int
     claim: _builtins.bytes
-    """in `kept`: that of the Job"""
+    """that of the Job. A leader refuses an acknowledgement whose claim is for another delivery."""
     def __init__(
         self,
         *,

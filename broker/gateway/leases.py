@@ -255,6 +255,9 @@ class _Lease:
         }
         for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
             (errors[place],) = outcome.values()
+        for place, name in enumerate(names):
+            if name and errors[place] is ErrorCode.INVALID_RECORD_STATE and self.member.may_have_moved(name):
+                errors[place] = ErrorCode.NOT_LEADER_OR_FOLLOWER
         return errors
 
     def _partition_for(self, record: ForwardedAcknowledgement) -> TopicIdPartition | ErrorCode:
@@ -262,7 +265,16 @@ class _Lease:
         name = self._partitions.get((record.topic, record.partition))
         if name is None or self.member.is_claiming(name, record.offset):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return ErrorCode.INVALID_RECORD_STATE if self.member.has_passed(name, record.offset) else name
+        if self.member.has_passed(name, record.offset) or self._is_stale(name, record):
+            return ErrorCode.INVALID_RECORD_STATE
+        return name
+
+    def _is_stale(self, name: TopicIdPartition, record: ForwardedAcknowledgement) -> bool:
+        """Returns True if the acknowledgement is for an earlier delivery. The next may be on its way to the gateway."""
+        if not record.claim:  # older gateways send none
+            return False
+        claim = decode_claim(record.claim, name.topic_id.bytes, record.offset)
+        return claim is None or self.member.is_stale(name, claim)
 
 
 def _name_of(partition: ForwardedPartition) -> TopicIdPartition:

@@ -83,6 +83,11 @@ class Claims:
             return True
         return not unread_offsets or not self._read_on(core, max(unread_offsets) + 1)
 
+    def is_for_lost_record(self, claim: Claim) -> bool:
+        """Returns True if the log has another record at the claim's offset. A deleted one cannot be compared."""
+        epoch = self._partition.log.epoch_cache.epoch_for_offset(claim.offset)
+        return epoch is not None and epoch != claim.batch_epoch
+
     def _is_in_log(self, claim: Claim) -> bool:
         """Returns False also if an unclean election has given the offset to another record."""
         log = self._partition.log

@@ -108,6 +108,24 @@ class ShareMember:
         led = self._attached.get(name)
         return led is not None and led.state.core is not None and offset < led.state.core.start_offset
 
+    def is_stale(self, name: TopicIdPartition, claim: Claim) -> bool:
+        """Returns True if the state shows that the claim's attempt is over, or the log has another record there."""
+        led = self._attached.get(name)
+        if led is None or led.state.core is None:
+            return False
+        return not led.state.core.is_running(claim) or led.claims.is_for_lost_record(claim)
+
+    def may_have_moved(self, name: TopicIdPartition) -> bool:
+        """Returns True if the state was dropped, and a later leader may be the reason. It begins a load, to find out.
+
+        The coordinator fences a leader before the metadata tell it of its successor.
+        """
+        led = self._attached.get(name)
+        if led is None or led.state.core is not None:
+            return False
+        led.load()
+        return led.state.error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
         """Changes the partitions to fetch from. The member's records in a removed partition lose no attempt."""
         if self.is_closed:

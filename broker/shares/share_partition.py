@@ -203,6 +203,13 @@ class SharePartition:
         self._wake_at(due_ms)
         return True
 
+    def is_running(self, claim: Claim) -> bool:
+        """Returns True if the record is locked for the attempt that the claim names."""
+        if not self.start_offset <= claim.offset < self.end_offset:
+            return False
+        status = self._records.between(claim.offset, claim.offset)[0].status
+        return status.state is _ACQUIRED and status.delivery_count == claim.delivery_count
+
     def _room(self) -> int:
         counts = self._records.counts
         return UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]

@@ -40,6 +40,9 @@ class FakeMember:
     def is_claiming(self, name: object, offset: int) -> bool:
         return False
 
+    def may_have_moved(self, name: object) -> bool:
+        return False
+
     def has_passed(self, name: object, offset: int) -> bool:
         return offset == FINISHED
 
