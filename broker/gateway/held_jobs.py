@@ -57,10 +57,12 @@ class _Place(NamedTuple):
 @dataclass(slots=True)
 class _Held:
     record: _Place
-    claim: bytes  # empty if the job must not be claimed at a new leader
+    claim: bytes  # identifies the record and the attempt
     sent_s: float  # by the event loop's clock, like the next
     renew_at_s: float  # infinite if its lock is not renewed any more
     has_outcome: bool = False
+    may_claim: bool = True  # at a new leader
+    is_reported_lost: bool = False
 
 
 _Entry = tuple[Acknowledgement, _Held]
@@ -76,11 +78,15 @@ class HeldJobs:
         timed: Timed,
         retry_refusal: Callable[[str], str | None],
         source_of: Callable[[str, int], JobSource | None],
+        *,
+        reports_losses: bool,
     ) -> None:
         """Creates an empty list.
 
         `retry_refusal` says why the group may not delay the jobs of a topic. `source_of` finds a partition's leader.
+        With `reports_losses`, the client gets the result of a failed renewal for each job whose lock has ended.
         """
+        self._reports_losses = reports_losses
         self._retry_refusal = retry_refusal
         self._source_of = source_of
         self._timed = timed
@@ -97,7 +103,9 @@ class HeldJobs:
         now_s = self._now_s()
         # The lock of a job from an earlier stream may be about to end.
         renew_at_s = now_s if job.id else now_s + job.lock_duration_ms / 1000 / _RENEWALS_PER_LOCK
-        self._forget(self._ids.get(record, 0))
+        if (earlier_id := self._ids.get(record)) is not None:
+            self._lose(earlier_id, self._held[earlier_id])
+            self._forget(earlier_id)
         self._forget(job.id)
         if len(self._held) >= HELD_MAX:
             self._forget(next(iter(self._held)))
@@ -105,10 +113,15 @@ class HeldJobs:
         self._last_id = max(self._last_id, job.id)
         self._held[job.id] = _Held(record, job.claim[:CLAIM_BYTES], now_s, renew_at_s)
 
+    def refuse(self, job: Job) -> None:
+        """Reports a job from an earlier stream as lost. Its id is not reused, because the client may acknowledge it."""
+        self._last_id = max(self._last_id, job.id)
+        self._report_loss(job.id)
+
     def led_by(self, source: JobSource) -> list[ForwardedAcknowledgement]:
         """Returns the jobs in the partitions of one leader, with their claims."""
         return [
-            ForwardedAcknowledgement(**held.record._asdict(), claim=held.claim)
+            ForwardedAcknowledgement(**held.record._asdict(), claim=held.claim if held.may_claim else b"")
             for held in self._held.values()
             if self._source_for(held) is source
         ]
@@ -153,7 +166,7 @@ class HeldJobs:
             else:
                 held.has_outcome |= outcome != records_pb2.RENEW
                 if outcome == records_pb2.RETURN:  # another member may get the same attempt, and must win its claim
-                    held.claim = b""
+                    held.may_claim = False
                 entries.append((acknowledgement, held))
         self._send_all(entries, Retries(ACKNOWLEDGE_MS))
 
@@ -168,6 +181,9 @@ class HeldJobs:
         return by_source
 
     async def _send(self, source: JobSource | None, entries: Sequence[_Entry], retries: Retries) -> None:
+        entries = self._still_held(entries)
+        if not entries:
+            return
         with self._timed():
             errors = await _ask(source, entries, retries.left_ms)
         unanswered = []
@@ -179,6 +195,16 @@ class HeldJobs:
         if unanswered:
             await retries.pause()
             self._send_all(unanswered, retries)
+
+    def _still_held(self, entries: Iterable[_Entry]) -> list[_Entry]:
+        """Refuses the acknowledgements of forgotten jobs, which could end a later delivery, and returns the others."""
+        current = []
+        for acknowledgement, held in entries:
+            if acknowledgement.job_id in self._held:
+                current.append((acknowledgement, held))
+            else:
+                self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
+        return current
 
     def _finish(self, acknowledgement: Acknowledgement, held: _Held, error: ErrorCode) -> None:
         if acknowledgement.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
@@ -234,16 +260,27 @@ class HeldJobs:
                 continue
             if error not in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST):
                 held.renew_at_s = self._now_s()
-            elif not held.has_outcome:  # otherwise the client gets the result of that outcome
-                _give_up(held)
-                self._outbox.expect_results(1)
-                self._report(renewal, ErrorCode.INVALID_RECORD_STATE, _LOST)
+            else:
+                self._lose(renewal.job_id, held)
+
+    def _lose(self, job_id: int, held: _Held) -> None:
+        """Tells the client once that the job's lock has ended, unless the result of its outcome will do that."""
+        if not held.has_outcome and not held.is_reported_lost:
+            _give_up(held)
+            held.is_reported_lost = True
+            self._report_loss(job_id)
+
+    def _report_loss(self, job_id: int) -> None:
+        if self._reports_losses:
+            renewal = Acknowledgement(job_id=job_id, outcome=records_pb2.RENEW)
+            self._outbox.expect_results(1)
+            self._report(renewal, ErrorCode.INVALID_RECORD_STATE, _LOST)
 
 
 def _give_up(held: _Held) -> None:
     """Lets the job's lock run out. Until then, the client can still acknowledge it."""
     held.renew_at_s = math.inf
-    held.claim = b""
+    held.may_claim = False
 
 
 async def _ask(source: JobSource | None, entries: Sequence[_Entry], timeout_ms: int) -> list[ErrorCode]:
@@ -260,6 +297,7 @@ async def _ask(source: JobSource | None, entries: Sequence[_Entry], timeout_ms: 
             outcome=acknowledgement.outcome,
             reason=acknowledgement.reason[:REASON_LENGTH_MAX],
             delay_ms=acknowledgement.delay_ms,
+            claim=held.claim,
         )
     try:
         return [ErrorCode.of(code) for code in await source.acknowledge(request, timeout_ms)]

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import uuid
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -90,7 +90,9 @@ class JobStream:
         self.generation = subscription.generation
         self.renews_locks = subscription.renew_locks
         retry_refusal = partial(shares.retry_refusal, self.group_id)
-        self._held = HeldJobs(self.outbox, self._spawn, timed, retry_refusal, self._source_of)
+        self._held = HeldJobs(
+            self.outbox, self._spawn, timed, retry_refusal, self._source_of, reports_losses=self.renews_locks
+        )
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
         self._check_rights()
@@ -137,10 +139,20 @@ class JobStream:
             await end_tasks(*self._tasks)
 
     def _resume(self, held: Iterable[Job]) -> None:
-        topics = set(self._topics)  # the client's rights were checked only for these
+        """Takes over the jobs that can have locks. The renewal of any other would be repeated for ever."""
+        image = self._forwarder.image()
+        topics = filter(None, map(image.topics.get, self._topics))  # the client's rights were checked only for these
+        partition_counts = {topic.name: len(topic.partitions) for topic in topics}
+        locks_max = self._shares.settings(self.group_id).share_partition_max_record_locks
+        job_counts: Counter[tuple[str, int]] = Counter()
         for job in held:
-            if job.record.topic in topics:
+            topic = job.record.topic
+            partition = job.record.partition
+            if 0 <= partition < partition_counts.get(topic, 0) and job_counts[topic, partition] < locks_max:
+                job_counts[topic, partition] += 1
                 self._held.add(job)
+            else:
+                self._held.refuse(job)
 
     def held_from(self, source: JobSource) -> list[ForwardedAcknowledgement]:
         return self._held.led_by(source)
