@@ -172,7 +172,7 @@ def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
 
 def test_the_page_shows_the_example() -> None:
     code = "".join(path.read_text(encoding="utf-8") for path in EXAMPLE.rglob("*.py"))
-    for text in (sample("django-tasks"), sample("django-view"), sample("django-test")):
+    for text in (sample("django-tasks"), sample("django-view"), sample("django-test"), sample("django-test-schedule")):
         assert text in code
 
 
@@ -202,7 +202,9 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
 
 @pytest.mark.full
 def test_the_test_of_the_example(site: Site) -> None:
-    assert "1 passed" in site.run("python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 -W error")
+    command = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 -W error"
+    assert "1 passed" in site.run(command)
+    assert "1 passed" in site.run(f"{command} --ds recurring.settings recurring")
 
 
 @pytest.mark.full
