@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from ..bucket.downloading import BROKER
 from .delivery import Claim
@@ -22,9 +22,17 @@ from .share_reader import READ_BYTES_MAX, Read
 if TYPE_CHECKING:
     from ..replication.partition import Partition
     from .context import ShareContext
-    from .led_partition import AttachedMember
     from .share_partition import SharePartition
     from .share_reader import ShareReader
+
+
+class Claimant(Protocol):
+    """A member, as far as its claims are concerned."""
+
+    held: int  # the number of its locks in this partition
+
+    @property
+    def member_id(self) -> str: ...
 
 
 class Claims:
@@ -35,22 +43,22 @@ class Claims:
         self._group_id = group_id
         self._partition = partition
         self._reader = reader
-        self._undecided: dict[AttachedMember, dict[int, Claim]] = {}  # by offset
+        self._undecided: dict[Claimant, dict[int, Claim]] = {}  # by offset
         self._blocked_at: tuple[int, int] | None = None  # the ends of the state and the reader, while all claims wait
 
     def __bool__(self) -> bool:
         return bool(self._undecided)
 
-    def set(self, member: AttachedMember, claims: Iterable[Claim]) -> None:
+    def set(self, member: Claimant, claims: Iterable[Claim]) -> None:
         """Replaces the member's undecided claims. No member can hold more records than the partition has locks."""
         count_max = self._context.settings(self._group_id).share_partition_max_record_locks
         self._undecided[member] = {claim.offset: claim for claim in islice(claims, count_max)}
         self._blocked_at = None
 
-    def forget(self, member: AttachedMember) -> None:
+    def forget(self, member: Claimant) -> None:
         self._undecided.pop(member, None)
 
-    def is_undecided(self, member: AttachedMember, offset: int) -> bool:
+    def is_undecided(self, member: Claimant, offset: int) -> bool:
         return offset in self._undecided.get(member, ())
 
     def decide(self, core: SharePartition, now_ms: int) -> bool:
