@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from ..bucket.downloading import BROKER
 from .delivery import Claim
-from .fetch_builder import with_copies
-from .share_reader import READ_BYTES_MAX, Read
+from .share_reader import READ_BYTES_MAX, Read, with_copies
 
 if TYPE_CHECKING:
     from ..replication.partition import Partition

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.records.batch import Buffer
 from ..bucket.downloading import Requester
-from ..delays.ladder import RETRY_FLAG
-from ..delays.retry_copy import attempts_in
-from .delivery import AcquiredRange, Acquisition, Demand, FetchLimits, LogSlice
-from .share_partition import SharePartition
-from .share_reader import Read
+from .delivery import AcquiredRange, Acquisition, Demand, FetchLimits
+from .share_reader import with_copies
 
 if TYPE_CHECKING:
     from .led_partition import LedPartition
@@ -87,16 +83,6 @@ class ShareFetchBuilder:
         self.size_bytes += size_bytes
         self._left_bytes -= size_bytes
         return batches
-
-
-def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
-    """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
-    for index, (header, batch) in enumerate(read.batches):
-        if header.attributes & RETRY_FLAG:
-            attempts = partial(attempts_in, batch, header, group_id)
-            if not core.adopt(header.base_offset, header.last_offset, attempts):
-                return LogSlice(read.offsets.start_offset, header.base_offset, read.offsets.batches[:index])
-    return read.offsets
 
 
 def _extend(ranges: list[AcquiredRange], acquired: Sequence[AcquiredRange]) -> None:

@@ -7,6 +7,7 @@ markers nor, under read_committed, aborted batches.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import ErrorCode, InvalidRecordError, KafkaError, OffsetNotAvailableError
@@ -15,10 +16,13 @@ from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import Buffer, RecordBatchHeader, batches
 from ...proto.records_pb2 import ReadRequest, Record
 from ..bucket.downloading import Requester
+from ..delays.ladder import RETRY_FLAG
+from ..delays.retry_copy import attempts_in
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
 from .delivery import AcquiredRange, LogSlice
+from .share_partition import SharePartition
 
 if TYPE_CHECKING:
     from ..peers.forwarder import Forwarder
@@ -40,6 +44,16 @@ class Read(NamedTuple):
 
     offsets: LogSlice
     batches: Sequence[tuple[RecordBatchHeader, Buffer]]
+
+
+def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
+    """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
+    for index, (header, batch) in enumerate(read.batches):
+        if header.attributes & RETRY_FLAG:
+            attempts = partial(attempts_in, batch, header, group_id)
+            if not core.adopt(header.base_offset, header.last_offset, attempts):
+                return LogSlice(read.offsets.start_offset, header.base_offset, read.offsets.batches[:index])
+    return read.offsets
 
 
 class ShareReader:
