@@ -221,7 +221,8 @@ class Runner:
             try:
                 if not database.get_autocommit():  # a task has turned it off, so nobody would commit the result
                     logger.error("transaction_rolled_back: a task has left autocommit off; uncommitted writes are lost")
-                    database.close()
+                    database.rollback()
+                    database.set_autocommit(True)
                 return action()
             except _DATABASE_UNAVAILABLE as error:
                 if time.monotonic() > deadline:
