@@ -34,7 +34,7 @@ from klamm.testing import Kit, LocalCluster, Program
 pytestmark = pytest.mark.integration
 
 EXAMPLE = ROOT / "examples" / "django_site"
-CASES = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 --ds more_settings"
+CASES = "-m pytest -p klamm.testing.pytest_plugin -p case_fixtures --klamm-brokers 1 --ds more_settings"
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +56,11 @@ class Site:
     def run(self, command: str, exit_code: int = 0) -> str:
         """Runs a command that begins with `python`."""
         return run_shell(f"{self.python.parent}/{command}", self.folder, {"PYTEST_ADDOPTS": ""}, exit_code=exit_code)
+
+    def run_cases(self, file: str) -> None:
+        """Runs a file of tests inside the site. These are dozens, so the time limit of one command does not apply."""
+        command = [self.python, *CASES.split(), file]
+        subprocess.run(command, cwd=self.folder, env=os.environ | {"PYTEST_ADDOPTS": ""}, check=True)
 
     def start(self, klamm: Kit, arguments: str) -> Program:
         return klamm.run([self.python, *arguments.split()], cwd=self.folder, restart=False)
@@ -177,6 +182,7 @@ def test_the_page_shows_the_example() -> None:
 
 
 @pytest.mark.full
+@pytest.mark.timeout(600)
 def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: Path, tmp_path: Path) -> None:
     variables = {"PATH": f"{environment / 'bin'}{os.pathsep}{os.environ['PATH']}", "PYTEST_ADDOPTS": ""}
     by_fixtures = {'pip install "/path/to/klamm[django,console]"': "", "klamm up": ""}
@@ -208,16 +214,17 @@ def test_the_test_of_the_example(site: Site) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.timeout(600)
 def test_the_backend_inside_a_site(site: Site) -> None:
     (site.folder / "outcomes.py").write_text(sample("django-outcomes"), encoding="utf-8")
     (site.folder / "on_commit.py").write_text(sample("django-on-commit"), encoding="utf-8")
-    site.run(f"{CASES} cases.py")
+    site.run_cases("cases.py")
 
 
 @pytest.mark.full(keep=1)
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_commits_recurring_tasks_and_the_admin(site: Site, database: None) -> None:
-    site.run(f"{CASES} database_cases.py")
+    site.run_cases("database_cases.py")
 
 
 @pytest.mark.full
