@@ -306,9 +306,12 @@ class _Logs:
         broker_id = current_node_id()
         log = manager.logs[partition]
         name = str(log.topic_partition)
+        is_empty = log.log_end_offset == 0
         entry = set_aside(manager, partition, *reason)
         if log is self._spare_log:
             return entry
+        if is_empty and partition.topic_id == placeholder_id(log.topic_partition.topic):
+            return entry  # a power failure has left a new folder without its topic id, and without a record
         if (
             partition.topic_id not in oracles.metadata.removed
             and (broker_id, partition) not in oracles.metadata.unassigned
