@@ -151,8 +151,9 @@ class StoredPartitions:
         if leader_epoch < stored.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         state = stored.current_state()
-        if isinstance(state, bytes) and stored.state_epoch != NONE_ID and leader_epoch > stored.leader_epoch:
-            state = used_by(state, stored.leader_epoch)  # that leader has written nothing, but it may still deliver
+        if isinstance(state, bytes) and leader_epoch > stored.leader_epoch:
+            # That leader has written nothing, or a reset has replaced it. But it may still deliver.
+            state = used_by(state, stored.leader_epoch)
         return StoredPartition(state, stored.partition_count, leader_epoch, state_epoch, NONE_ID, stored.is_at_latest)
 
     def check(self, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:

@@ -12,6 +12,10 @@ def test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged(s
     assert any(job.final_by is not None for job in world.oracle.jobs.values())
 
 
+def test_a_new_leader_waits_for_a_replaced_one_after_a_reset_too() -> None:
+    assert any("was reset" in line for line in play(200505).story)
+
+
 def test_s10_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
     assert any(play(seed).oracle.granted_claims for seed in range(20))
 
