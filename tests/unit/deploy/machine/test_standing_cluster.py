@@ -32,14 +32,14 @@ class Clusters:
         self._all: list[StandingCluster] = []
 
     def create(self, *, combined: bool = False) -> StandingCluster:
-        broker = free_range(3)
-        controller, kafka = broker + 1, broker + 2
+        first_port = free_range(5)
         plan = ClusterPlan(
             1,
             1,
-            first_broker_port=broker,
-            first_controller_port=controller,
-            first_kafka_port=kafka,
+            first_broker_port=first_port,
+            first_controller_port=first_port + 1,
+            first_kafka_port=first_port + 2,
+            first_http_port=first_port + 3,
             combined=combined,
         )
         self._all.append(StandingCluster.create(self.folder, plan, command=fake_command))
