@@ -164,7 +164,8 @@ class Connection:
     def close(self) -> None:
         """Closes the producer. The next use reads the environment, connects and sets up its queue again."""
         with self._lock:
-            sender, self._sender = self._sender, None
+            sender = self._sender
+            self._sender = None
         if sender is not None and not sender.is_inherited:
             sender.close()
 

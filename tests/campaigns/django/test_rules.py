@@ -51,8 +51,8 @@ def test_a_committed_task_must_succeed(state: str) -> None:
 
 
 def test_a_rolled_back_task_must_not_run() -> None:
-    found = violations(history(BEGAN, event(Step.ROLLED_BACK, 5, "b"), event(Step.BEGAN, 20, "b")))
-    assert found == ["task b has run, but was not committed"]
+    events = history(BEGAN, event(Step.ROLLED_BACK, 5, "b"), event(Step.BEGAN, 20, "b"))
+    assert violations(events) == ["task b has run, but was not committed"]
 
 
 def test_a_rolled_back_task_must_have_no_result() -> None:

@@ -59,8 +59,8 @@ class Worker(Member):
             await self._ask(session.broker_id, partial(self.acknowledge, session, name, given))
 
     async def _claim(self, jobs: RunningJobs, leader_epoch: int, broker: ShareBroker) -> Session:
-        known = (each for each in self._sessions if each.broker_id == broker.broker_id and self._is_open(each))
-        session = next(known, None) or await self.open((0,), broker)
+        at_broker = (session for session in self._sessions if session.broker_id == broker.broker_id)
+        session = next(filter(self._is_open, at_broker), None) or await self.open((0,), broker)
         self.world.oracle.claimed(session.member, 0, leader_epoch, jobs)
         claims = [*jobs, *self._forge(jobs, broker)]
         session.member.claim(self.world.name_of(self.world.outputs[0]), leader_epoch, claims)
