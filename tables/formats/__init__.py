@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import importlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, Protocol, cast
 
 import pyarrow as pa
 
 from ...proto.install_advice import install_advice
-from ...schemas.schema import Schema, SchemaType
+from ...schemas.schema import InvalidRecordError, Schema, SchemaType
 
 NUMBER: Final = b"klamm.number"
 """In a field's metadata: its Protobuf number, by which it is the same field in another version."""
 ALIASES: Final = b"klamm.aliases"
 """In a field's metadata: its earlier names in Avro, joined by commas."""
+
+
+class BadRecordsError(InvalidRecordError):
+    """Names the bad records of a batch, so that the caller need not search for them. Others may be bad too."""
+
+    def __init__(self, problems: Mapping[int, str]) -> None:
+        super().__init__(problems[min(problems)])
+        self.problems = problems
+        """The problem of each bad record, by its index in the batch."""
 
 
 class Columns(Protocol):

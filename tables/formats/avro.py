@@ -24,7 +24,7 @@ from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import ALIASES
+from . import ALIASES, BadRecordsError
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
 
@@ -120,7 +120,8 @@ class _Column(NamedTuple):
         offsets = offset_bytes.cast("q").tolist()
         cursor = Cursor(content[offsets[0] : offsets[-1]].to_pybytes())
         node = _node(self)
-        cursor.read_all(node, offsets, EMPTY_ITEMS_MAX)
+        if problems := cursor.read_all(node, offsets, EMPTY_ITEMS_MAX):
+            raise BadRecordsError(problems)
         return _array(self, node, pa.py_buffer(cursor.data))
 
     def encode(self, values: pa.Array) -> list[bytes]:

@@ -26,18 +26,26 @@ class Cursor:
         self.end: i64 = 0
         self.items_left: i64 = 0
 
-    def read_all(self, root: Node, offsets: list[int], empty_items_max: i64) -> None:
-        """Lets `root` read every record.
+    def read_all(self, root: Node, offsets: list[int], empty_items_max: i64) -> dict[int, str]:
+        """Lets `root` read every record, and returns the problem of each malformed one by its index.
 
         `offsets` are those of an Arrow array, and the first of them stands for the start of the data.
+        If there is a problem, the nodes have noted a part of that record, so their notes must not be used.
         """
+        problems: dict[int, str] = {}
         first: i64 = offsets[0]
         for index in range(1, len(offsets)):
             self.end = offsets[index] - first
             self.items_left = self.end - self.position + empty_items_max
-            root.read(self)
-            if self.position != self.end:
-                raise InvalidRecordError("it has more bytes than its schema says")
+            try:
+                root.read(self)
+            except InvalidRecordError as error:
+                problems[index - 1] = str(error)
+            else:
+                if self.position != self.end:
+                    problems[index - 1] = "it has more bytes than its schema says"
+            self.position = self.end
+        return problems
 
     def long(self, path: str) -> i64:
         """Reads a zigzag varint. The sign is kept apart, so that 63 bits are enough for the rest."""
@@ -135,10 +143,15 @@ class Texts(Node):
         super().__init__(path, [])
         self.decode_at = decode_at
         self.values: list[object] = []
+        # `decode_at` gets only the rest of the current record, or a record's problem would depend on the next one.
+        self.rest = b""
+        self.rest_start: i64 = 0
 
     def read(self, cursor: Cursor) -> None:
-        value, cursor.position, cursor.items_left = self.decode_at(cursor.data, cursor.position, cursor.items_left)
-        if cursor.position > cursor.end:
-            raise InvalidRecordError(f"{self.path} is cut off")
+        if self.rest_start + len(self.rest) != cursor.end:
+            self.rest = cursor.data[cursor.position : cursor.end]
+            self.rest_start = cursor.position
+        value, end, cursor.items_left = self.decode_at(self.rest, cursor.position - self.rest_start, cursor.items_left)
+        cursor.position = self.rest_start + end
         self.count += 1
         self.values.append(value)

@@ -22,7 +22,7 @@ from klamm.schemas import avro
 from klamm.schemas.avro.model import Type
 from klamm.schemas.avro.parser import parse
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema
-from klamm.tables.formats import ALIASES
+from klamm.tables.formats import ALIASES, BadRecordsError
 from klamm.tables.formats.avro import columns, schema_for
 
 NOON = datetime(2026, 1, 31, 12)
@@ -141,6 +141,25 @@ def test_aliases_are_in_the_metadata() -> None:
 def test_a_bad_record_is_refused(node: Any, data: bytes) -> None:
     with pytest.raises(InvalidRecordError):
         decode(schema_of(node), [data])
+
+
+@pytest.mark.parametrize(
+    ("node", "good", "bad"),
+    [
+        (record(id="int", tags=array("string")), b"\x02\x02\x02a\0", [b"\x02\x02\x02", b"\x02\0\0", b"\xff" * 20, b""]),
+        (CHAIN, b"\x02\x02\0", [b"\x02\x02", b"\x02", b"\x02\0\0", b"\x02\x04"]),
+    ],
+)
+def test_malformed_records_are_named_at_once_with_the_problems_that_they_have_alone(
+    node: Any, good: bytes, bad: list[bytes]
+) -> None:
+    def problems_of(records: list[bytes]) -> Any:
+        with pytest.raises(BadRecordsError) as caught:
+            decode(schema_of(node), records)
+        return caught.value.problems
+
+    expected = {index: problems_of([data])[0] for index, data in enumerate(bad, 1)}
+    assert problems_of([good, *bad, good]) == expected
 
 
 @pytest.mark.full
