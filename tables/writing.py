@@ -28,6 +28,7 @@ from .connection import Connection, ConnectionArguments
 from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
 from .formats.casts import family, taken
+from .formats.unknown_fields import UNKNOWN, split_unknown
 from .interfaces import RecordProducer
 from .raw import OWN
 from .scanning import scan
@@ -255,6 +256,8 @@ class _Encoder:
         self.columns: Columns | None = None  # None: bytes stay as they are, and all else becomes text
         if pa.types.is_null(arrow_type):
             return
+        known, _ = split_unknown(pa.nulls(0, arrow_type))
+        arrow_type = known.type  # the column for unknown Protobuf fields is never a field of a new schema
         if registry is None:
             if format not in (None, "json"):
                 raise InvalidSchemaError(f"the format {format} needs a schema registry; pass registry_url")
@@ -290,6 +293,8 @@ class _Encoder:
             return [
                 value if value is None or type(value) is bytes else str(value).encode() for value in values.to_pylist()
             ]
+        if UNKNOWN not in getattr(self.columns.type, "names", ()):
+            values = self._without_unknown(values, absent, first)
         if getattr(values.type, "names", ()) == ["value"] and not pa.types.is_struct(self.columns.type):
             values = values.field(0)  # as a scan gives it for a schema without fields, such as "string"
         if not absent.true_count:
@@ -297,6 +302,15 @@ class _Encoder:
         present = pc.indices_nonzero(pc.invert(absent))
         encoded = iter(self._encoded(self.columns, taken(values, present), pc.add(present, first).to_pylist()))
         return [None if is_absent else next(encoded) for is_absent in absent.to_pylist()]
+
+    def _without_unknown(self, values: pa.Array, absent: pa.Array, first: int) -> pa.Array:
+        """Removes the column for unknown Protobuf fields, which other formats cannot hold, unless it has any."""
+        known, unknown = split_unknown(values)
+        row = pc.index(pc.and_not(unknown.is_valid(), absent), True).as_py()
+        if row >= 0:
+            problem = f"{UNKNOWN} has Protobuf fields, which this format cannot hold; drop that column"
+            raise InvalidRecordError(f"the {self.part} of row {first + row} does not fit: {problem}")
+        return known
 
     def _encoded(self, columns: Columns, values: pa.Array, rows: Sequence[int]) -> list[bytes | None]:
         """Encodes values whose row numbers are `rows`. After an error, it finds the bad row by halving."""

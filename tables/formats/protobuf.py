@@ -3,17 +3,18 @@
 ptars is fast, but skips unknown fields and changes some values (findings/ptars-changes-values.sh). So it sees neither
 the user's schema nor unchecked bytes. Google's parser checks many records at once and writes them again. ptars reads
 them with the plain schema of `protobuf_types.py`. For groups, and where ptars is not installed, Google's parser also
-does its work.
+does its work. `unknown_fields.py` describes the column for fields that the schema lacks.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Error as ProtobufError
@@ -23,9 +24,10 @@ from ...schemas.protobuf.descriptors import Field, is_repeated, messages_of
 from ...schemas.protobuf.files import load
 from ...schemas.protobuf.records import MessageCodec, message_names
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import Columns
+from . import BadRecordsError, Columns
 from .casts import LISTS, family, require, unpacked
 from .protobuf_types import FIELDS_MAX, OWN_TYPES, TIMES, Builder
+from .unknown_fields import UNKNOWN, split_unknown
 
 try:
     import ptars
@@ -55,9 +57,14 @@ class _Columns:
     def __init__(self, descriptor: Any, files: list[FileDescriptorProto], depth: int) -> None:
         self._name = descriptor.name
         self._codec = MessageCodec(descriptor.file.pool, descriptor.full_name)
+        self._message_class: Any = message_factory.GetMessageClass(descriptor)
         builder = Builder(depth)
         self._root = builder.struct(descriptor, descriptor.name, ())
-        self.type = self._root.type
+        known_fields = self._root.type.fields if pa.types.is_struct(self._root.type) else []
+        self._unknown_name = UNKNOWN
+        while any(field.name == self._unknown_name for field in known_fields):
+            self._unknown_name += "_"
+        self.type = pa.struct([*known_fields, pa.field(self._unknown_name, pa.binary())])
 
         # Many records are parsed in one call, as the rows of a `Batch`. `Frames` joins their bytes into one.
         file = builder.file
@@ -82,33 +89,107 @@ class _Columns:
         self._is_packed = all(field.type_name or field.type in (Field.TYPE_STRING, Field.TYPE_BYTES) for field in lists)
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
+        records = data.to_pylist()
         try:
-            checked = [self._check(data[start : start + _CHUNK]) for start in range(0, len(data), _CHUNK)]
-            if self._ptars:
-                handler = self._ptars.get_for_message(self._plain["Batch"].DESCRIPTOR)
-                return self._root.decode(handler.list_to_record_batch(checked).column(0).values)
-            rows = self._plain["Batch"].FromString(b"".join(checked)).rows
-            return self._root.decode(pa.array(map(_as_dict, rows), self._root.plain))
+            plain, unknown = self._parse(records)
+            known = self._root.decode(plain).flatten() if self._root.plain.num_fields else []
+            return pa.StructArray.from_arrays([*known, unknown], fields=self.type)
         except InvalidRecordError:
             raise
         except _ERRORS:
-            if len(data) == 1:
-                self._codec.decode(data[0].as_py())  # its error names the field
-            raise InvalidRecordError(f"the record is not a valid {self._name}") from None
+            bad_indexes = [0] if len(records) == 1 else list(self._find_malformed(records))
+        if bad_indexes:
+            raise BadRecordsError({index: self._problem_of(records[index]) for index in bad_indexes})
+        raise InvalidRecordError(f"a record is not a valid {self._name}")
 
-    def _check(self, data: pa.BinaryArray) -> bytes:
-        """Returns a `Batch` with each field once, and one member of each oneof, however its writers encoded them."""
-        framed = self._plain["Frames"](rows=data.to_pylist()).SerializeToString()
+    def _parse(self, records: list[bytes]) -> tuple[pa.Array, pa.BinaryArray]:
+        """Returns the known fields as an array of the plain schema, and the column for unknown fields."""
+        batches = []
+        unknown_chunks = []
+        for start in range(0, len(records), _CHUNK):
+            batch, unknown = self._check(records[start : start + _CHUNK])
+            batches.append(batch)
+            unknown_chunks.append(unknown)
+        if self._ptars:
+            handler = self._ptars.get_for_message(self._plain["Batch"].DESCRIPTOR)
+            plain = handler.list_to_record_batch(batches).column(0).values
+        else:
+            rows = self._plain["Batch"].FromString(b"".join(batches)).rows
+            plain = pa.array(map(_as_dict, rows), self._root.plain)
+        return plain, pa.chunked_array(unknown_chunks, pa.binary()).combine_chunks()
+
+    def _check(self, records: list[bytes]) -> tuple[bytes, pa.BinaryArray]:
+        """Returns a `Batch` of the known fields, and the column for unknown fields.
+
+        The batch has each field once, and one member of each oneof, however its writers encoded them.
+        """
+        frames = self._plain["Frames"]
+        framed = frames(rows=records).SerializeToString()
         batch = self._checked.FromString(framed)
         batch.DiscardUnknownFields()
-        checked: bytes = batch.SerializeToString()
-        if checked != framed and len(checked) != self._checked.FromString(framed).ByteSize():
-            raise ValueError("a record has unknown fields")
-        return checked
+        known: bytes = batch.SerializeToString()
+        if known == framed:
+            return known, pa.nulls(len(records), pa.binary())
+
+        # The records are serialized again, so that the order of their fields does not make equal keys differ.
+        complete = self._checked.FromString(framed).SerializeToString(deterministic=True)
+        if len(complete) == len(known):
+            return known, pa.nulls(len(records), pa.binary())
+        pairs = zip(frames.FromString(complete).rows, frames.FromString(known).rows, strict=True)
+        unknown = [record if len(record) > len(known_part) else None for record, known_part in pairs]
+        return known, pa.array(unknown, pa.binary())
+
+    def _find_malformed(self, records: list[bytes]) -> Iterator[int]:
+        """Yields the indexes of the records that cannot be parsed or lack a required field."""
+        message = self._message_class()  # creating one for each record would take longer than parsing
+        for index, record in enumerate(records):
+            try:
+                message.ParseFromString(record)
+                is_suspect = not message.IsInitialized()
+            except _ERRORS:
+                is_suspect = True
+            if is_suspect:
+                # That test is a little stricter than `_parse`, and a record must not be bad only among other bad ones.
+                try:
+                    self._parse([record])
+                except _ERRORS:
+                    yield index
+
+    def _problem_of(self, record: bytes) -> str:
+        """Explains why a record is bad, if possible with the name of the field."""
+        with suppress(*_ERRORS):  # the codec would blame unknown fields
+            message = self._message_class.FromString(record)
+            message.DiscardUnknownFields()
+            record = message.SerializePartialToString()
+        try:
+            self._codec.decode(record)
+        except InvalidRecordError as error:
+            return str(error)
+        return f"the record is not a valid {self._name}"
 
     def encode(self, values: pa.Array) -> Sequence[bytes]:
         values = unpacked(values, self.type)
         require(not values.null_count, f"{self._name} is null")
+        known, unknown = split_unknown(values, self._unknown_name)
+        records = self._encode_known(known)
+        if unknown.null_count < len(unknown):
+            self._restore_unknown(records, unknown)
+        return records
+
+    def _restore_unknown(self, records: list[bytes], unknown: pa.BinaryArray) -> None:
+        """Replaces records by their complete messages in `unknown`, which must have the same known fields."""
+        problem = f"{self._unknown_name} can be written only with its schema and unchanged values; drop that column"
+        messages = unknown.drop_null()
+        try:
+            known, _ = split_unknown(self.decode(messages), self._unknown_name)
+        except InvalidRecordError:
+            raise InvalidRecordError(problem) from None
+        rows = pc.indices_nonzero(unknown.is_valid()).to_pylist()
+        require([records[row] for row in rows] == self._encode_known(known), problem)
+        for row, message in zip(rows, messages.to_pylist(), strict=True):
+            records[row] = message
+
+    def _encode_known(self, values: pa.Array) -> list[bytes]:
         plain = self._root.encode(values)
         message = self._plain["M0"]
         if self._ptars and self._is_packed and plain.type.num_fields:

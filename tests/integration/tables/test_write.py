@@ -190,6 +190,40 @@ def test_the_latest_schemas_of_the_subjects_are_used(klamm: Kit) -> None:
 
 
 @full
+def test_unknown_protobuf_fields_are_written_back_or_refused_and_get_into_no_schema(klamm: Kit) -> None:
+    import pandas as pd
+    import polars as pl
+
+    registry = RegistryClient(RegistrySettings(url=klamm.registry_url))
+    topic = klamm.topic("orders")
+    write("orders", ORDERS[:1], key=["customer"], format="protobuf")
+    clean = scan("orders")
+    for form, frame in zip(FORMATS, (clean, pl.DataFrame(clean), pd.DataFrame.from_arrow(clean)), strict=True):
+        write(form, frame, format=form)
+        assert rows(form, "customer", "count") == ORDERS[:1].to_pylist()
+        for part in ("key", "value"):
+            assert "_unknown" not in registry.get(f"/subjects/{form}-{part}/versions/latest")["schema"]
+
+    [known] = topic.records()
+    assert known.key and known.value
+    key = known.key + b"\x48\x01"
+    value = known.value + b"\x48\x02"
+    write("orders", pa.table({"_key": [None], "_value": [value]}))
+    newer = scan("orders", offset="-1")
+    write("protobuf", pl.DataFrame(newer))
+    assert rows("protobuf", "count", "_unknown")[1] == {"count": 2, "_unknown": value[6:]}
+    for form in ("avro", "json"):
+        with pytest.raises(InvalidRecordError, match=r"value of row 0 .*_unknown"):
+            write(form, newer)
+
+    keyed = ORDERS[:1].append_column("_key", [[{"customer": "ann", "_unknown": key[6:]}]])
+    write("orders", keyed)
+    assert topic.records()[-1].key == key
+    with pytest.raises(InvalidRecordError, match=r"key of row 0 .*_unknown"):
+        write("avro", keyed)
+
+
+@full
 def test_a_column_without_a_type_gets_into_a_new_schema_only_from_a_scan(klamm: Kit) -> None:
     frame = pa.table({"count": [1], "note": [None]})
     for form in FORMATS:

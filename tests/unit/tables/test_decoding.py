@@ -141,10 +141,21 @@ def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> 
     new = registry.add(head + fillers + "message B { int64 new = 1; bool more = 2; }", kind="PROTOBUF")
     first, far = frame(old, b"\2\2\x08\5"), frame(new, b"\2\x8e\1\x08\6")
     decoder = Decoder("t", registry, on_error="keep", sample=raw(first))
-    assert decoder.schema.names == ["new", "more", *OWN]
+    assert decoder.schema.names == ["new", "_unknown", "more", *OWN]
     batch = raw(far, frame(old, b"\x08\5"), first, frame(old, b""), frame(old, b"\0\x0a\1z"), frame(old, b"\2\x7e"))
     assert [row[0] for row in rows(decoder, batch, "new")] == [6, None, 5, None, None, None]
     assert rows(decoder.extended_for(batch), batch, "new", "a")[4] == (None, "z")
+
+
+def test_unknown_protobuf_fields_of_all_versions_share_one_column(registry: Registry) -> None:
+    old = registry.add('syntax = "proto3"; message A { int32 a = 1; }', kind="PROTOBUF")
+    new = registry.add('syntax = "proto3"; message A { int64 b = 1; int32 c = 2; }', kind="PROTOBUF")
+    batch = raw(frame(old, b"\0\x08\1\x10\2"), frame(new, b"\0\x08\1\x10\2"), frame(new, b"\0\x18\3"))
+    assert rows(Decoder("t", registry), batch, "b", "c", "_unknown") == [
+        (1, None, b"\x08\1\x10\2"),
+        (1, 2, None),
+        (0, 0, b"\x18\3"),
+    ]
 
 
 def test_schemas_of_other_subjects_are_found_in_the_sample(registry: Registry) -> None:

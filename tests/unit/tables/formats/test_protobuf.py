@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from klamm.schemas.protobuf.descriptors import is_map, is_repeated
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from klamm.tables.formats import NUMBER, protobuf, protobuf_types
+from klamm.tables.formats import NUMBER, BadRecordsError, protobuf, protobuf_types
 
 pytestmark = pytest.mark.slow
 
@@ -163,7 +163,8 @@ def expected(message, outer=()):
             return [single(field, each) for each in value]
         return None if field.has_presence and not message.HasField(field.name) else single(field, value)
 
-    return {field.name: column(field) for field in descriptor.fields} or True
+    row = {field.name: column(field) for field in descriptor.fields}
+    return (row or True) if outer else row | {"_unknown": None}
 
 
 def comparable(value):
@@ -210,6 +211,18 @@ SMALL = schema_of("""
     M next = 5; map<string, A> parts = 6; oneof choice { float x = 7; E e = 8; } } message A { int32 size = 1; }""")
 
 
+def known_part(message):
+    known = type(message).FromString(message.SerializeToString())
+    known.DiscardUnknownFields()
+    return known
+
+
+def check_record_with_unknown_fields(row, message):
+    """The row has the known fields of the message, and `_unknown` has all of it."""
+    assert row | {"_unknown": None} == comparable(expected(known_part(message)))
+    assert type(message).FromString(row["_unknown"]) == message
+
+
 def test_a_record_with_a_changed_byte_is_refused_or_read_as_google_reads_it():
     message_class = class_of(SMALL)
     message = message_class(id=1, name="ü", counts=[1, 2], at={"seconds": 5}, next={"id": 3}, e=1)
@@ -224,21 +237,106 @@ def test_a_record_with_a_changed_byte_is_refused_or_read_as_google_reads_it():
                 array = decoded(columns, [record, intact])
             except InvalidRecordError:
                 continue
-            assert rows_of(array) == comparable([expected(message_class.FromString(each)) for each in (record, intact)])
+            row, next_row = rows_of(array)
+            assert next_row == comparable(expected(message))
+            parsed = message_class.FromString(record)
+            if parsed == known_part(parsed):
+                assert row == comparable(expected(parsed))
+                continue
+            if not parsed.parts:  # see the test of an unknown field in a map's entry
+                row["parts"] = {}
+            check_record_with_unknown_fields(row, parsed)
+
+
+UNKNOWN_FIELDS = {
+    "top level": b"\x48\x01",
+    "group": b"\x4b\x08\x01\x4c",
+    "other wire type": b"\x12\x00",
+    "timestamp": b"\x22\x04\x08\x05\x48\x01",
+    "JSON text": b"\x2a\x04\x10\x03\x48\x01",
+    "map value": b"\x32\x09\x0a\x01a\x12\x04\x08\x02\x48\x01",
+}
+
+
+@pytest.mark.parametrize("place", UNKNOWN_FIELDS)
+def test_a_record_with_an_unknown_field_has_its_known_fields_and_is_written_back(place):
+    plain = class_of(SMALL)(name="a", id=7).SerializeToString()
+    message = class_of(SMALL).FromString(plain + UNKNOWN_FIELDS[place])
+    for columns in both(SMALL):
+        array = decoded(columns, [plain, plain + UNKNOWN_FIELDS[place], plain])
+        check_record_with_unknown_fields(rows_of(array)[1], message)
+        assert array.field("_unknown").is_valid().to_pylist() == [False, True, False]
+        assert columns.encode(array[1:]) == [message.SerializeToString(), plain]
+
+
+def test_an_unknown_field_in_a_maps_entry_does_not_remove_the_entry():
+    """Google's parsers disagree. The one in pure Python keeps the entry, and upb treats all of it as unknown."""
+    record = b"\x32\x09\x0a\x01a\x12\x02\x08\x02\x48\x01"
+    for columns in both(SMALL):
+        (row,) = rows_of(decoded(columns, [record]))
+        assert (row["parts"], row["_unknown"]) == ({"a": {"size": 2}}, record)
+
+
+def test_a_class_with_the_extension_reads_it_from_the_items_of_a_list():
+    text = "message M { repeated A items = 1; } message A { optional int32 size = 1; extensions 1000 to 1999; }"
+    extended_class = class_of(schema_of(text + "extend A { optional string track = 1001; }", "proto2"))
+    track = extended_class.DESCRIPTOR.file.extensions_by_name["track"]
+    message = extended_class(items=[{"size": 1}, {"size": 2}])
+    message.items[1].Extensions[track] = "B2"
+    for columns in both(schema_of(text, "proto2")):
+        last_row = rows_of(decoded(columns, [b""] * 600 + [message.SerializeToString()]))[600]
+        assert last_row["items"] == [{"size": 1}, {"size": 2}]
+        assert extended_class.FromString(last_row["_unknown"]).items[1].Extensions[track] == "B2"
+
+
+def test_equal_messages_with_unknown_fields_give_equal_rows():
+    records = [b"\x0a\x01a\x10\x07\x48\x01", b"\x48\x01\x10\x07\x0a\x01a", b"\x0a\x01a\x10\x07\x48\x02"]
+    row, reordered, other = rows_of(decoded(protobuf.columns(SMALL), records))
+    assert row == reordered != other
+
+
+@pytest.mark.parametrize(
+    ("fields", "row"),
+    [("", {"_unknown": b"\x48\x01"}), ("bytes _unknown = 1;", {"_unknown": b"", "_unknown_": b"\x48\x01"})],
+)
+def test_every_message_has_a_column_for_unknown_fields(fields, row):
+    for columns in both(schema_of(f"message M {{ {fields} }}")):
+        array = decoded(columns, [b"\x48\x01", b""])
+        assert rows_of(array)[0] == row
+        assert columns.encode(array) == [b"\x48\x01", b""]
+
+
+@pytest.mark.parametrize("row", [{"id": 8, "_unknown": b"\x10\x07\x48\x01"}, {"id": 7, "_unknown": b"\xff"}])
+def test_unknown_fields_are_not_written_back_with_other_values(row):
+    with pytest.raises(InvalidRecordError, match="_unknown"):
+        protobuf.columns(SMALL).encode(pa.array([row]))
+
+
+def test_malformed_records_are_named_at_once_with_the_problems_that_they_have_alone():
+    def problems_of(columns, records):
+        with pytest.raises(BadRecordsError) as caught:
+            decoded(columns, records)
+        return caught.value.problems
+
+    good = b"\x0a\x01a\x48\x01"
+    overwritten = b"\x0a\x01\xff" + good  # it is accepted alone, so bad neighbors must not change that
+    bad = [good[:2], good + b"\0", b"\xff" * 20, b"\x0a\x01\xff"]
+    for columns in both(SMALL):
+        assert len(decoded(columns, [overwritten])) == 1
+        alone = {index: problems_of(columns, [record])[0] for index, record in enumerate(bad, 600)}
+        assert problems_of(columns, [good] * 600 + [*bad, overwritten]) == alone
 
 
 @pytest.mark.parametrize(
     ("record", "field"),
     [
-        (b"\x48\x01", "field 9"),
-        (b"\x2a\x02\x48\x01", "M.next"),
-        (b"\x32\x04\x12\x02\x48\x01", "M.parts"),
-        (b"\x12\x00", "M.id"),
+        (b"\x2a\x01\x48", "M.next"),
+        (b"\x32\x03\x12\x01\x08", "M.parts"),
         (b"\x0a\x01\xff", "M.name"),
         (b"\x22\x07\x08\x80\x80\x80\x80\x80\x20", "M.at"),  # after the year 9999
     ],
 )
-def test_unknown_fields_and_invalid_values_are_errors_that_name_the_field(record, field):
+def test_invalid_values_are_errors_that_name_the_field(record, field):
     for columns in both(SMALL):
         with pytest.raises(InvalidRecordError, match=field):
             decoded(columns, [record])
@@ -251,7 +349,7 @@ def test_a_large_batch_keeps_its_order():
 
 
 def test_fields_keep_their_order_and_have_their_numbers():
-    assert [(each.name, each.metadata[NUMBER]) for each in protobuf.columns(SMALL).type][:2] == [
+    assert [(field.name, field.metadata[NUMBER]) for field in protobuf.columns(SMALL).type.fields[:2]] == [
         ("id", b"2"),
         ("name", b"1"),
     ]
@@ -262,11 +360,11 @@ def test_groups_extensions_and_required_fields_of_proto2():
         extensions 100 to max; } extend M { optional E extra = 536870911; }"""
     columns, row = (
         protobuf.columns(schema_of(text, "proto2")),
-        {"id": 0, "part": [{"size": None}, {"size": 2}], "extra": "ONE"},
+        {"id": 0, "part": [{"size": None}, {"size": 2}], "extra": "ONE", "_unknown": None},
     )
     assert decoded(columns, columns.encode(pa.array([row]))).to_pylist() == [row]
-    with pytest.raises(InvalidRecordError, match="required"):
-        decoded(columns, [b""])
+    with pytest.raises(BadRecordsError, match="required"):
+        decoded(columns, [b"\x08\x01", b"\x48\x01"])  # the unknown field is not the problem
     with pytest.raises(InvalidRecordError, match="required"):
         columns.encode(pa.array([{"extra": "ONE"}]))
 
@@ -331,7 +429,8 @@ def test_a_frame_comes_back_with_its_nulls():
     arrays = [pa.array([value, value, None], kind) for kind, value in samples]
     frame = pa.StructArray.from_arrays(arrays, [f"c{number}" for number in range(len(arrays))])[1:]
     for columns in both(protobuf.schema_for(frame.type, "my-topic")):
-        assert decoded(columns, columns.encode(frame)).to_pylist() == frame.to_pylist()
+        rows = decoded(columns, columns.encode(frame)).to_pylist()
+        assert rows == [row | {"_unknown": None} for row in frame.to_pylist()]
 
 
 @pytest.mark.parametrize(
@@ -351,7 +450,7 @@ def test_a_type_that_protobuf_cannot_hold_gets_no_schema(kind):
 def test_an_interval_of_duckdb_is_a_duration_unless_it_has_months():
     frame = pa.array([{"a": (0, 1, -1000)}, {"a": (1, 0, 0)}], pa.struct({"a": pa.month_day_nano_interval()}))
     columns = protobuf.columns(protobuf.schema_for(frame.type, "Order"))
-    assert decoded(columns, columns.encode(frame[:1])).to_pylist() == [{"a": timedelta(days=1, microseconds=-1)}]
+    assert decoded(columns, columns.encode(frame[:1])).field("a").to_pylist() == [timedelta(days=1, microseconds=-1)]
     with pytest.raises(InvalidRecordError):
         columns.encode(frame)
 
@@ -360,7 +459,7 @@ def test_messages_that_would_expand_to_too_many_columns_become_json_text_deeper_
     monkeypatch.setattr(protobuf_types, "FIELDS_MAX", 100)
     levels = "".join(f"message L{at} {{ L{at + 1} a = 1; L{at + 1} b = 2; }}" for at in range(30))
     columns = protobuf.columns(schema_of(f"message M {{ L0 a = 1; }} {levels} message L30 {{}}"))
-    row = {"a": {"a": {"a": '{"b":{}}', "b": None}, "b": None}}
+    row = {"a": {"a": {"a": '{"b":{}}', "b": None}, "b": None}, "_unknown": None}
     assert decoded(columns, columns.encode(pa.array([row]))).to_pylist() == [row]
 
 
@@ -368,6 +467,6 @@ def test_a_generated_class_gives_its_schema_and_indexes():
     columns = protobuf.columns(*protobuf.schema_of_message(type_pb2.EnumValue))
     record = type_pb2.EnumValue(name="a", options=[{"value": {"type_url": "b", "value": b"c"}}]).SerializeToString()
     options = [{"name": "", "value": {"type_url": "b", "value": b"c"}}]
-    assert decoded(columns, [record]).to_pylist() == [{"name": "a", "number": 0, "options": options}]
+    assert decoded(columns, [record]).to_pylist() == [{"name": "a", "number": 0, "options": options, "_unknown": None}]
     with pytest.raises(InvalidSchemaError):
         protobuf.columns(SMALL, (5,))
