@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from typing import Any
 from unittest import mock
@@ -209,11 +210,21 @@ async def test_retries_leave_half_of_the_waiting_bytes_to_producers(leader: Shar
         offset = (await take(member))[-1][1]
         return await release(leader, member, offset, offset, HOUR_MS)
 
+    async def measure_once_stored(self: backlog.Backlog) -> None:
+        await is_stored.wait()  # a broker's interval of a second leaves time for that, and this test's does not
+        await measure(self)
+
+    is_stored = asyncio.Event()
+    measure = backlog.Backlog._measure
     leader.broker.cluster.configure("t", retention_bytes="10000")  # for each of two partitions
-    with mock.patch.object(backlog, "MEASURE_SECONDS", 0.01):
+    with (
+        mock.patch.object(backlog, "MEASURE_SECONDS", 0.01),
+        mock.patch.object(backlog.Backlog, "_measure", measure_once_stored),
+    ):
         async with ladder_of(leader) as ladder:
             member = leader.member("a")
             assert not await delay_a_job()
+            is_stored.set()
             for _ in range(3):
                 assert await delay_a_job() is ErrorCode.POLICY_VIOLATION
             assert ladder.stored_bytes("t.ladder") <= 10_000
