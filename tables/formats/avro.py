@@ -11,6 +11,7 @@ import re
 import struct
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -27,6 +28,7 @@ from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, Sc
 from . import ALIASES, BadRecordsError
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
+from .connect_types import LogicalType, logical_type
 
 _DEPTHS: Final = (50, 12, 6, 2)
 """Deeper levels are JSON text, as Arrow passes at most 64 to other libraries. Named types that use each other can make
@@ -109,6 +111,7 @@ class _Column(NamedTuple):
     type: pa.DataType
     children: Sequence[_Column] = ()  # a map has two: its keys and its values
     branches: Sequence[int] = ()  # the children of a union that are not null
+    logical: LogicalType | None = None  # a type of Kafka Connect. The only child has the values that Avro has.
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         if not len(data):
@@ -131,6 +134,8 @@ class _Column(NamedTuple):
         if values.null_count and self.kind != "union":
             raise InvalidRecordError(f"{self.path} must not be null")
         try:
+            if self.logical:
+                return self.children[0].encode(self.logical.encode(values, self.path))
             return _ENCODERS.get(self.kind, _encode_scalars)(self, values)
         except InvalidRecordError:
             raise
@@ -140,6 +145,18 @@ class _Column(NamedTuple):
 
 
 def _column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, budget: Iterator[int]) -> _Column:
+    """Builds the column for a type, as the type of Kafka Connect that it names, or else as `_avro_column` does."""
+    column = _avro_column(schema, path, outer, depth, budget)
+    wire = column
+    if notation(schema):  # Avro's own logical type lacks infinity, and gives a decimal without a precision 64 digits
+        wire = _avro_column(replace(schema, properties={}), path, outer, depth, budget)
+    logical = logical_type(
+        schema.properties.get("connect.name"), schema.properties.get("connect.parameters"), wire.type
+    )
+    return _Column(schema, path, "logical", logical.type, [wire], logical=logical) if logical else column
+
+
+def _avro_column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, budget: Iterator[int]) -> _Column:
     """Builds the column for a type, with those of the types inside it.
 
     :param outer: the types that contain this one
@@ -200,6 +217,8 @@ def _branch_field(branch: _Column, union: Type) -> pa.Field:
 
 
 def _node(column: _Column) -> Node:
+    if column.logical:
+        return _node(column.children[0])
     if column.kind == "json":
         return Texts(column.path, AvroCodec(column.schema).decode_at)
     if column.kind in ("int", "long", "enum"):
@@ -213,6 +232,8 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
     """Returns the values that a node has found in the data."""
     if not node.count or column.type == pa.null():
         return pa.nulls(node.count, column.type)
+    if column.logical:
+        return column.logical.decode(_array(column.children[0], node, data), column.path)
     if isinstance(node, Texts):
         return pa.array([json.dumps(value, ensure_ascii=False, separators=(",", ":")) for value in node.values])
     notes = pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
@@ -386,9 +407,9 @@ def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
     for kind, primitive_type in _PRIMITIVES.items():
         if primitive_type == wider:
             return kind
-    for (kind, logical_type), time_type in _TIMES.items():
+    for (kind, time_name), time_type in _TIMES.items():
         if time_type == wider:
-            return {"type": kind, "logicalType": logical_type}
+            return {"type": kind, "logicalType": time_name}
     raise InvalidSchemaError(f"{path} has the type {arrow_type}, which Avro does not have. Cast it, or leave it out")
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Container
+from collections.abc import Callable, Container
 from typing import Final
 
 import pyarrow as pa
@@ -71,6 +71,13 @@ def lists_of(values: pa.Array, path: str, *, is_map: bool) -> pa.ListArray:
     return lists
 
 
+def map_items(lists: pa.Array, depth: int, convert: Callable[[pa.Array], pa.Array]) -> pa.Array:
+    """Converts what is within `depth` levels of lists, which must not be slices."""
+    if not depth:
+        return convert(lists)
+    return pa.ListArray.from_arrays(lists.offsets, map_items(lists.values, depth - 1, convert), mask=lists.is_null())
+
+
 def has_repeated_keys(maps: pa.ListArray, keys: pa.Array) -> bool:
     """Returns True if a map has a key twice.
 
@@ -94,6 +101,11 @@ def family(kind: pa.DataType) -> str:
     if pa.types.is_interval(kind):
         return "duration"
     return "local timestamp" if name == "timestamp" and not kind.tz else name
+
+
+def type_name(kind: pa.DataType) -> str:
+    """Returns a word such as "double", "list" or "timestamp"."""
+    return re.split(r"\W|128|256", str(kind).removeprefix("large_"))[0]
 
 
 def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:

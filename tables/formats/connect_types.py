@@ -1,0 +1,205 @@
+"""The logical types of Kafka Connect and Debezium, which both Connect's JSON and Avro name.
+
+Sources: the package `org.apache.kafka.connect.data`, and "Data type mappings" of Debezium's connector for PostgreSQL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...schemas.schema import InvalidRecordError
+from .casts import cast, require
+
+DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
+_DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
+_TEXT_DIGITS_MAX: Final = 150_000  # a little more than PostgreSQL's numeric can have
+_POSTGRESQL_DAYS: Final = (-2_440_588, 2_145_042_905)
+"""Its first and last date. Debezium sends infinity as a day beyond them."""
+_FINITE_TIMESTAMPS: Final = (-92 * 10**17, 92 * 10**17)
+"""Debezium sends infinity as a number near the ends of 64 bits, whatever the unit."""
+_DAY_IN: Final = {"ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
+_ZONED: Final = pa.timestamp("us", "UTC")
+_VARIABLE_SCALE: Final = pa.struct({"scale": pa.int32(), "value": pa.binary()})
+
+
+class LogicalType(NamedTuple):
+    """Converts between the values in a record and those of a column. Both functions keep nulls."""
+
+    wire_type: pa.DataType
+    type: pa.DataType
+    from_wire: Callable[[pa.Array], pa.Array]
+    to_wire: Callable[[pa.Array], pa.Array]
+
+    def decode(self, values: pa.Array, path: str) -> pa.Array:
+        """Returns the column for values of `wire_type`.
+
+        :raises InvalidRecordError: one is not valid
+        """
+        try:
+            column = self.from_wire(values)
+            column.validate(full=True)
+        except (ValueError, ArithmeticError, TypeError):
+            raise InvalidRecordError(f"{path} is not a valid value for the type {self.type}") from None
+        return column
+
+    def encode(self, values: pa.Array, path: str) -> pa.Array:
+        """Returns the values of `wire_type` for a column.
+
+        :raises InvalidRecordError: one would change
+        """
+        return values if values.type == self.wire_type else self.to_wire(cast(values, self.type, path))
+
+
+def logical_type(name: Any, parameters: Any, wire_type: pa.DataType) -> LogicalType | None:
+    """Returns the type of this name, or None if the values stay as they are, as those of `Json` and `Uuid` do."""
+    if name == DECIMAL and isinstance(parameters, Mapping):
+        logical = _decimal(parameters)
+    else:
+        logical = _TYPES.get(name) if isinstance(name, str) else None
+    return logical if logical is not None and logical.wire_type == wire_type else None
+
+
+# --- times -----------------------------------------------------------------------------------------------------------
+
+
+def _counted(arrow_type: pa.DataType, finite: Callable[[pa.Array], pa.Array] = lambda counts: counts) -> LogicalType:
+    """Returns a type whose values are a number of days or of some unit of time."""
+    wire_type = pa.int32() if arrow_type.bit_width == 32 else pa.int64()
+    return LogicalType(
+        wire_type,
+        arrow_type,
+        from_wire=lambda counts: finite(counts).view(arrow_type),
+        to_wire=lambda values: values.view(wire_type),
+    )
+
+
+def _without_infinity(counts: pa.Array, finite: tuple[int, int], first: pa.Scalar, last: pa.Scalar) -> pa.Array:
+    """Replaces the infinities with the first and the last value that Iceberg and Python have."""
+    lowest, highest = finite
+    replaced = pc.if_else(pc.less(counts, lowest), first.cast(counts.type), counts)
+    return pc.if_else(pc.greater(counts, highest), last.cast(counts.type), replaced)
+
+
+def _date() -> LogicalType:
+    finite = partial(_without_infinity, finite=_POSTGRESQL_DAYS, first=pa.scalar(date.min), last=pa.scalar(date.max))
+    return _counted(pa.date32(), finite)
+
+
+def _timestamp(unit: str, timezone: str | None = None) -> LogicalType:
+    first = pa.scalar(datetime.min, pa.timestamp(unit))
+    last = pa.scalar(datetime.max, pa.timestamp(unit))
+    finite = partial(_without_infinity, finite=_FINITE_TIMESTAMPS, first=first, last=last)
+    return _counted(pa.timestamp(unit, timezone), finite)
+
+
+def _time(unit: str) -> LogicalType:
+    def before_midnight(counts: pa.Array) -> pa.Array:  # PostgreSQL has 24:00, and Arrow does not
+        last = pa.scalar(_DAY_IN[unit] - 1, counts.type)
+        return pc.if_else(pc.equal(counts, _DAY_IN[unit]), last, counts)
+
+    return _counted(pa.time32(unit) if unit == "ms" else pa.time64(unit), before_midnight)
+
+
+def _from_zoned(texts: pa.Array) -> pa.Array:
+    texts = pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1")
+    for word, instant in (("infinity", datetime.max), ("-infinity", datetime.min)):
+        texts = pc.if_else(pc.equal(texts, word), instant.replace(tzinfo=UTC).isoformat(), texts)
+    return texts.cast(_ZONED)
+
+
+def _to_zoned(values: pa.Array) -> pa.Array:
+    return pc.replace_substring(values.cast(pa.string()), " ", "T")
+
+
+# --- decimals --------------------------------------------------------------------------------------------------------
+
+
+def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
+    try:
+        scale = int(parameters["scale"])
+        precision = int(parameters.get("connect.decimal.precision", _DIGITS_MAX))
+    except (KeyError, ValueError, TypeError, ArithmeticError):
+        return None
+    digits = max(precision, scale) - min(scale, 0)  # PostgreSQL also has numeric(3, 5) and numeric(3, -2)
+    arrow_type = pa.decimal128(digits, max(scale, 0)) if 0 < digits <= _DIGITS_MAX else pa.string()
+
+    def from_wire(values: pa.Array) -> pa.Array:
+        if arrow_type == pa.string():
+            return _map(values, lambda data: _text_of(data, scale), arrow_type)
+        factor = 10 ** max(-scale, 0)
+        numbers = _map(values, lambda data: _as_decimal128(int.from_bytes(data, signed=True) * factor), pa.binary(16))
+        return numbers.view(arrow_type)
+
+    def to_wire(values: pa.Array) -> pa.Array:
+        return _map(values, lambda number: unscaled_bytes(Decimal(number), scale), pa.binary())
+
+    return LogicalType(pa.binary(), arrow_type, from_wire, to_wire)
+
+
+def _as_decimal128(unscaled: int) -> bytes:
+    return unscaled.to_bytes(16, "little", signed=True)
+
+
+def _text_of(data: bytes, scale: int) -> str:
+    """Returns a decimal's digits, without an exponent."""
+    require(abs(scale) + 2 * len(data) <= _TEXT_DIGITS_MAX, "a decimal has too many digits")
+    sign, digits, _ = Decimal(int.from_bytes(data, signed=True)).as_tuple()
+    return f"{Decimal((sign, digits, -scale)):f}"
+
+
+def unscaled_bytes(number: Decimal, scale: int) -> bytes:
+    """Returns a decimal as Connect has it: the number times 10 to the power of `scale`, big-endian and signed.
+
+    :raises InvalidRecordError: it has more digits after the point
+    """
+    is_usual = number.is_finite() and abs(number.adjusted()) + abs(scale) <= _TEXT_DIGITS_MAX
+    require(is_usual, "a decimal is not finite, or has too many digits")
+    numerator, denominator = number.as_integer_ratio()
+    unscaled, rest = divmod(numerator * 10 ** max(scale, 0), denominator * 10 ** max(-scale, 0))
+    require(not rest, f"a decimal does not have the scale {scale}")
+    magnitude = unscaled if unscaled >= 0 else ~unscaled
+    return int(unscaled).to_bytes(magnitude.bit_length() // 8 + 1, signed=True)
+
+
+def _from_variable_scale(values: pa.Array) -> pa.Array:
+    return _map(values, lambda number: _text_of(number["value"], number["scale"]), pa.string())
+
+
+def _to_variable_scale(texts: pa.Array) -> pa.Array:
+    def fields_of(text: str) -> dict[str, Any]:
+        number = Decimal(text)
+        scale = -int(number.as_tuple().exponent)
+        return {"scale": scale, "value": unscaled_bytes(number, scale)}
+
+    return _map(texts, fields_of, _VARIABLE_SCALE)
+
+
+def _map(values: pa.Array, convert: Callable[[Any], Any], arrow_type: pa.DataType) -> pa.Array:
+    return pa.array([None if value is None else convert(value) for value in values.to_pylist()], arrow_type)
+
+
+_TYPES: Final = {
+    "org.apache.kafka.connect.data.Date": _date(),
+    "org.apache.kafka.connect.data.Time": _time("ms"),
+    "org.apache.kafka.connect.data.Timestamp": _timestamp("ms", "UTC"),
+    "io.debezium.time.Date": _date(),
+    "io.debezium.time.Time": _time("ms"),
+    "io.debezium.time.MicroTime": _time("us"),
+    "io.debezium.time.NanoTime": _time("ns"),
+    "io.debezium.time.Timestamp": _timestamp("ms"),
+    "io.debezium.time.MicroTimestamp": _timestamp("us"),
+    "io.debezium.time.NanoTimestamp": _counted(pa.timestamp("ns")),
+    "io.debezium.time.ZonedTimestamp": LogicalType(pa.string(), _ZONED, _from_zoned, _to_zoned),
+    "io.debezium.time.MicroDuration": _counted(pa.duration("us")),
+    "io.debezium.time.NanoDuration": _counted(pa.duration("ns")),
+    "io.debezium.data.VariableScaleDecimal": LogicalType(
+        _VARIABLE_SCALE, pa.string(), _from_variable_scale, _to_variable_scale
+    ),
+}
