@@ -35,7 +35,8 @@ class Columns(Protocol):
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         """Returns one item of `type` for each item of `data`, which has no nulls and may be a slice.
 
-        :raises InvalidRecordError: at least one does not fit, or would change. The caller finds it by halving `data`.
+        :raises InvalidRecordError: at least one does not fit, or would change. Unless it is a `BadRecordsError`, the
+            caller finds it by halving `data`.
         """
 
     def encode(self, values: pa.Array) -> Sequence[bytes]:

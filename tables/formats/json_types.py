@@ -19,6 +19,8 @@ from .casts import LISTS, family
 
 TEXT: Final = {b"klamm.json": b"text"}
 """The metadata of a string field that holds any value as JSON text."""
+EXTRA: Final = pa.field("_extra", pa.string(), metadata=TEXT)
+"""The column for all members of a record that have no column of their own, as JSON text."""
 DEPTH_MAX: Final = 20
 """Deeper values are JSON text."""
 BAD_NAME: Final = re.compile(r"[\0\ud800-\udfff]")  # Arrow's names are C strings in UTF-8
@@ -35,7 +37,7 @@ class Part:
 
     path: str
     kind: str = "text"
-    """A type of JSON Schema, "map", or "text" for any value as JSON text."""
+    """A type of JSON Schema, "map", "text" for any value as JSON text, or "blank" for null, [] or {}."""
     type: pa.DataType = _STRING
     children: dict[str, Part] = field(default_factory=dict)
     is_nullable: bool = True
@@ -46,6 +48,8 @@ class Part:
     """A value of the right type may still be invalid."""
     timezone: str | None = None
     """For a `date-time` that has none."""
+    other_form: Callable[[Any], Any] | None = None
+    """Converts a scalar that JSON has in another form, such as the text "NaN". It returns None if it cannot."""
 
     def as_field(self, name: str) -> pa.Field:
         return pa.field(name, self.type, metadata=TEXT if self.kind == "text" else None)

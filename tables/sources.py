@@ -1,0 +1,32 @@
+"""Remembers which field a column has its values from, if their names differ.
+
+The note is the column's comment, so an Iceberg table keeps it, and its users can read it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from typing import Final
+
+import pyarrow as pa
+
+_COMMENT: Final = b"doc"
+_NOTE: Final = re.compile(rb'From the field (".*")\.')
+
+
+def source_of(column: pa.Field) -> str:
+    """Returns the name of the field whose values a column has."""
+    if note := _NOTE.fullmatch((column.metadata or {}).get(_COMMENT, b"")):
+        with suppress(ValueError):
+            return str(json.loads(note[1]))
+    return str(column.name)
+
+
+def with_source(column: pa.Field, source: str) -> pa.Field:
+    """Returns the column with a note of its field, or without one if the field has the column's name."""
+    metadata = {key: value for key, value in (column.metadata or {}).items() if key != _COMMENT}
+    if source != column.name:
+        metadata[_COMMENT] = f"From the field {json.dumps(source)}.".encode()
+    return pa.field(column.name, column.type, column.nullable, metadata or None)

@@ -1,0 +1,146 @@
+"""The columns of JSON without a schema."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from harness.json_rows import RECORDS, record_of, same_json, without_blanks
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from klamm.schemas.schema import InvalidRecordError
+from klamm.tables.formats import BadRecordsError, json_reader
+from klamm.tables.formats.json_shape import FIELDS_MAX
+from klamm.tables.formats.plain_json import PlainJson, infer
+
+pytestmark = pytest.mark.slow
+
+
+def encoded(*records: Any) -> pa.BinaryArray:
+    return pa.array([json.dumps(record).encode() for record in records], pa.binary())
+
+
+def reader_for(*records: Any, known: Any = ()) -> PlainJson:
+    return infer(encoded(*records), pa.struct(known), None)
+
+
+def decode(reader: PlainJson, record: Any) -> dict[str, Any]:
+    """Python's parser reads a single record, and pyarrow's tries eight. They must agree."""
+    alone = reader.decode(encoded(record))
+    many = reader.decode(encoded(*[record] * 8))
+    many.validate(full=True)
+    assert alone.type == many.type == reader.type
+    columns = list(reader.type)
+    assert same_json(record_of(many[7].as_py(), columns), record_of(alone[0].as_py(), columns))
+    return {name: value for name, value in many[7].as_py().items() if value is not None}
+
+
+@pytest.mark.parametrize("examples", [20, pytest.param(1000, marks=pytest.mark.full)])
+def test_a_record_gives_its_own_values_whatever_the_sample_or_is_refused(examples: int) -> None:
+    @settings(max_examples=examples, deadline=None)
+    @given(st.lists(RECORDS, max_size=12), st.lists(RECORDS, max_size=3))
+    def check(sample: list[Any], others: list[Any]) -> None:
+        reader = reader_for(*sample)
+        for index, record in enumerate(sample + others):
+            try:
+                row = dict.fromkeys(reader.type.names) | decode(reader, record)
+            except InvalidRecordError:
+                assert index >= len(sample)
+            else:
+                assert same_json(record_of(row, list(reader.type)), without_blanks(record))
+
+    check()
+
+
+def test_types_come_from_values_and_blanks_have_none() -> None:
+    first = {"i": 1, "n": 1, "day": "2026-01-01", "note": None, "tags": [], "meta": {"a": None}, "o": {"l": []}}
+    reader = reader_for(first, {"n": 0.5, "o": {"l": [True]}, "huge": 2**70})
+    assert reader.type == pa.struct(
+        {
+            "i": pa.int64(),
+            "n": pa.float64(),
+            "day": pa.string(),
+            "o": pa.struct({"l": pa.list_(pa.bool_())}),
+            "huge": pa.decimal128(38, 0),
+        }
+    )
+    assert decode(reader, first) == {"i": 1, "n": 1.0, "day": "2026-01-01", "o": {"l": []}}
+    for record in ({"note": "late"}, {"tags": [None]}, {"meta": {"a": 1}}, {"i": "1"}):
+        with pytest.raises(InvalidRecordError, match="sample_size"):
+            reader.decode(encoded(*[record] * 8))
+
+
+def test_a_value_of_another_type_changes_no_other_row() -> None:
+    records = [{"id": "x"}, {"id": 1.5}, {"id": 3}, {"id": [1, "x"]}]
+    reader = reader_for(*records, known={"id": pa.int64()})
+    assert [decode(reader, record) for record in records] == [
+        {"id_string": "x"},
+        {"id_double": 1.5},
+        {"id": 3, "id_double": 3.0},
+        {"_extra": '{"id":[1,"x"]}'},
+    ]
+
+
+def test_an_integer_is_not_rounded_for_a_later_fraction() -> None:
+    records = [*[{"n": 1}] * 20, {"n": 2**53 + 1}, {"n": 0.5}]
+    assert decode(reader_for(*records), records[20]) == {"n_int64": 2**53 + 1}
+
+
+def test_a_tables_types_are_kept() -> None:
+    known = {
+        "count": pa.int32(),
+        "price": pa.decimal128(10, 2),
+        "at": pa.timestamp("us", "UTC"),
+        "cart": pa.map_(pa.string(), pa.int64()),
+        "photo": pa.binary(),
+    }
+    record = {"count": 1, "price": 1.5, "at": "2026-01-01T12:00:00Z", "cart": {"tea": 2}, "photo": "none"}
+    reader = reader_for(record, known=known)
+    assert reader.type.field("count").type == pa.int32()
+    assert reader.decode(encoded(*[record] * 8))[0].as_py() == {
+        "count": 1,
+        "price": Decimal("1.50"),
+        "at": datetime(2026, 1, 1, 12, tzinfo=UTC),
+        "cart": [("tea", 2)],
+        "photo_string": "none",
+    }
+    assert reader_for({"count": 2**40}, known=known).type.field("count").type == pa.int64()
+
+
+def test_a_name_that_differs_by_case_goes_into_extra() -> None:
+    reader = reader_for({"headers": {"accept": "b"}}, known={"headers": pa.struct({"Accept": pa.string()})})
+    assert decode(reader, {"headers": {"accept": "b"}})["_extra"] == '{"headers":{"accept":"b"}}'
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_one_wide_record_leaves_room_for_the_fields_of_others(is_nested: bool) -> None:
+    wide: dict[str, Any] = {f"name{number}": 1 for number in range(3 * FIELDS_MAX)}
+    wide = {"stock": wide} if is_nested else wide
+    reader = reader_for(wide, {"item": "tea"})
+    assert decode(reader, {"item": "tea"}) == {"item": "tea"}
+    assert str(reader.type).count(":") <= FIELDS_MAX
+    assert record_of(reader.decode(encoded(wide))[0].as_py(), list(reader.type)) == wide
+
+
+@pytest.mark.parametrize("bad", [b"junk", b'{"n": "1"}', b'{"n": 1.5}', b'{"n": 1', b'{"m": 1}', b'{"s": "\xff"}'])
+def test_only_the_bad_records_of_a_batch_reach_pythons_parser(bad: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    good = {"n": 1, "s": "é 🙂", "note": None, "tags": [], "in": [{"x": 0.25}]}
+    reader = reader_for(good)
+    parsed = []
+    parse = json_reader.parse  # type: ignore[attr-defined]
+    monkeypatch.setattr(json_reader, "parse", lambda data, path: parsed.append(data) or parse(data, path))
+    with pytest.raises(BadRecordsError) as raised:
+        reader.decode(pa.concat_arrays([encoded(*[good] * 9), pa.array([bad])] * 2))
+    assert (list(raised.value.problems), parsed) == ([9, 19], [bad, bad])
+
+
+@pytest.mark.parametrize(("name", "expected"), [("a", 1), ("in", {"x": 2})])
+def test_fields_that_are_not_selected_cannot_make_a_record_bad(name: str, expected: Any) -> None:
+    reader = reader_for({"a": 1, "b": 1, "in": {"x": 1}})
+    reader.select([name])
+    assert decode(reader, {"a": 1, "b": "text", "in": {"x": 2}, "new": 1}) == {name: expected}
+    assert decode(reader, {"a": 1, "b": 2, "in": {"x": 2}}) == {name: expected}
