@@ -42,6 +42,13 @@ def sink(
     exit_at_end: Annotated[bool, _option("Stop at the last record that exists now.", "--exit-at-end", "-e")] = False,
     upkeep: Annotated[bool, _option("Merge small files, expire snapshots, and delete unused files.")] = True,
     skip_missing: Annotated[bool, _option("Go on if records were deleted unread.", "--skip-missing")] = False,
+    columns: Annotated[str | None, _option("Only these fields of the values.", metavar="NAME,...")] = None,
+    schema: Annotated[
+        str | None, _option("For values without a schema id: a .avsc, .proto or .json file.", metavar="FILE")
+    ] = None,
+    message: Annotated[str | None, _option("The message in a .proto file. Default: the first.", metavar="NAME")] = None,
+    raw: Annotated[bool, _option("Keep keys and values as bytes.", "--raw")] = False,
+    unwrap: Annotated[bool, _option("In an upsert, store the rows in Debezium's events, not the events.")] = True,
     prefix: Annotated[str, _option("How the names of columns such as _offset begin.")] = "_",
     timezone: Annotated[str | None, _option("The zone of JSON times that lack one, such as UTC.")] = None,
     metrics: Annotated[str | None, _option("Serve metrics, by default on 127.0.0.1.", metavar="[HOST:]PORT")] = None,
@@ -76,6 +83,13 @@ def sink(
     else:
         options |= {"kafka": read_properties(kafka_config), "registry_url": registry_url}
     options |= {"table": table, "upsert": upsert, "upkeep": upkeep, "prefix": prefix, "metrics": metrics}
+    options |= {"raw": raw, "unwrap": unwrap}
+    if columns is not None:
+        options["columns"] = [name.strip() for name in columns.split(",")]
+    if schema is not None:
+        options["schema"] = _read_schema(schema, message)
+    elif message is not None:
+        raise typer.BadParameter("needs --schema with a .proto file", param_hint="--message")
     logger = logging.getLogger("klamm.tables")
     handler = logging.StreamHandler()
     stop = threading.Event()
@@ -92,4 +106,15 @@ def sink(
         context.call_on_close(partial(signal.signal, number, signal.signal(number, on_signal)))
     done = run(topic, where, until_end=exit_at_end, skip_missing=skip_missing, stop=stop, **options)
     bad = f", {done.bad_records} of them bad" if done.bad_records else ""
-    say(f"Wrote {count_of(done.records, 'record')} to {done.table}{bad}.")
+    lost = f" {count_of(done.lost_values, 'large value')} could not be restored." if done.lost_values else ""
+    say(f"Wrote {count_of(done.records, 'record')} to {done.table}{bad}.{lost}")
+
+
+def _read_schema(path: str, message: str | None) -> object:
+    from ..schemas.sources import SourceOptions, read_source
+    from ..tables.writers import writer_of
+
+    try:
+        return writer_of(read_source(path, SourceOptions()), message)
+    except (OSError, ValueError) as error:
+        raise typer.BadParameter(str(error), param_hint="--schema") from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -10,6 +11,7 @@ import pyarrow.compute as pc
 
 from ..schemas.protobuf.wire import read_indexes
 from ..schemas.wire_format import Part, SchemaId, header_name, unframe
+from .formats.connect_json import START, head_of
 
 _MAGIC_BYTE: Final = b"\0"
 _ID_BYTES: Final = 5  # the magic byte, and the id in four bytes
@@ -30,6 +32,10 @@ class Group(NamedTuple):
     data: pa.Array
     """The bytes of each row's key or value."""
 
+    def filter(self, is_kept: pa.Array) -> Group:
+        """Returns the rows for which `is_kept` is true."""
+        return Group(self.rows.filter(is_kept), self.data.filter(is_kept))
+
     def without_prefix(self, length: int) -> Group:
         """Returns the same rows without their first `length` bytes."""
         return Group(self.rows, pc.binary_replace_slice(self.data, 0, length, b""))
@@ -40,6 +46,9 @@ class Group(NamedTuple):
 
     def split_by(self, tags: pa.Array) -> Iterator[tuple[bytes | None, Group]]:
         """Yields each distinct tag with its rows, which keep their order. `tags` has bytes or null for each row."""
+        if tags.null_count == len(tags):
+            yield None, self
+            return
         encoded = pc.dictionary_encode(tags, null_encoding="encode")
         ordered = self
         if len(encoded.dictionary) > 1:
@@ -75,7 +84,7 @@ def by_schema(raw: pa.RecordBatch, part: Part) -> Iterator[SchemaGroup]:
         return
 
     name = header_name(part)
-    for header, group in _by_header(Group(rows, data), raw["_headers"], name):
+    for header, group in Group(rows, data).split_by(last_header(raw, name).take(rows)):
         if framed := unframe(b"", [(name, header)], part):
             # For Protobuf, the header also has the message's indexes, which the payload must begin with.
             yield SchemaGroup(framed.schema_id, payload=group.with_prefix(framed.data), whole=group)
@@ -83,19 +92,17 @@ def by_schema(raw: pa.RecordBatch, part: Part) -> Iterator[SchemaGroup]:
             yield from _by_prefix(group, part)
 
 
-def _by_header(group: Group, header_lists: pa.ListArray, name: str) -> Iterator[tuple[bytes | None, Group]]:
-    """Groups rows by the value of a header. `header_lists` has the headers of each row in the whole batch."""
-    headers = header_lists.flatten()
+def last_header(raw: pa.RecordBatch, name: str) -> pa.BinaryArray:
+    """Returns for each record the value of its last header with this name, or null."""
+    headers = raw["_headers"].flatten()
     has_name = pc.equal(headers.field("name"), name)
     if not has_name.true_count:
-        yield None, group
-        return
+        return pa.nulls(len(raw), pa.binary())
 
-    # Both are reversed, because the last header of a record counts, and `index_in` finds the first.
-    header_rows = pc.list_parent_indices(header_lists).filter(has_name)[::-1]
+    # Both are reversed, because `index_in` finds the first.
+    header_rows = pc.list_parent_indices(raw["_headers"]).filter(has_name)[::-1]
     header_values = headers.field("value").filter(has_name)[::-1]
-    value_of_each_row = header_values.take(pc.index_in(group.rows, header_rows))
-    yield from group.split_by(value_of_each_row)
+    return header_values.take(pc.index_in(pa.arange(0, len(raw)), header_rows))
 
 
 def _by_prefix(group: Group, part: Part) -> Iterator[SchemaGroup]:
@@ -107,6 +114,31 @@ def _by_prefix(group: Group, part: Part) -> Iterator[SchemaGroup]:
             yield SchemaGroup(framed.schema_id, payload=subgroup.without_prefix(_ID_BYTES), whole=subgroup)
         else:
             yield SchemaGroup(None, payload=subgroup, whole=subgroup)
+
+
+def by_connect_schema(group: Group) -> Iterator[tuple[bytes | None, Group]]:
+    """Groups the records of Kafka Connect's JSON by what comes before their payload, and yields only the payloads.
+
+    All other records come last, with None and as they are.
+    """
+    candidates = pc.indices_nonzero(pc.match_substring_regex(group.data, START + r"\{"))
+    by_head: dict[bytes, dict[int, bytes]] = defaultdict(dict)
+    head = None
+    for index in candidates.to_pylist():
+        record = group.data[index].as_py()
+        if head is None or not record.startswith(head):
+            head = head_of(record)
+        if head and (rest := record[len(head) :].rstrip()).endswith(b"}"):
+            by_head[head][index] = rest[:-1]
+
+    for head, payloads in by_head.items():
+        rows = group.rows.take(pa.array(payloads.keys(), pa.int64()))
+        yield head, Group(rows, pa.array(payloads.values(), pa.binary()))
+    if by_head:
+        taken = pa.array([index for payloads in by_head.values() for index in payloads], pa.int64())
+        group = group.filter(pc.invert(pc.is_in(pa.arange(0, len(group.rows)), taken)))
+    if len(group.rows):
+        yield None, group
 
 
 def by_message(group: Group) -> Iterator[tuple[tuple[int, ...], Group]]:

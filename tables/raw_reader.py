@@ -13,6 +13,9 @@ from ..client.consume.positions import OpenBatch
 from ..proto.records.cursor import RecordCursor
 from .raw import HEADERS, from_columns
 
+_POLL_BYTES_MAX: Final = 4 << 20
+"""Decoding a poll needs several times its size, and larger polls are no faster."""
+
 
 class _Binary:
     """The buffers of a column of bytes."""
@@ -44,6 +47,7 @@ class RawReader(CursorReader):
 
     def __init__(self) -> None:
         super().__init__()
+        self._bytes_max = _POLL_BYTES_MAX
         self._partitions: Final = BytesWriter()
         self._offsets: Final = BytesWriter()
         self._timestamps: Final = BytesWriter()

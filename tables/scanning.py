@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import copy
+import logging
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Unpack
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ..client.operations.partitions import GapsByPartition
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
 from ..proto.offset_gaps import offset_before, offsets_between
+from .changes.latest import Latest, Records
+from .changes.reader import ChangeReader, are_envelopes
 from .connection import Connection, ConnectionArguments
-from .decoding import Decoder, OnError
+from .decoding import NO_REGISTRY, Decoder, OnError, seem_to_name_schemas
+from .formats.json_types import EXTRA
 from .interfaces import RecordSource
 from .progress import progress_bar
 from .raw import RAW
+from .selection import checked_names, columns_named
 from .source import Ranges, gaps_in, length_of, read_ranges
+from .sources import source_of
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
 
@@ -32,7 +37,9 @@ def scan(
     *,
     offset: str | RecordRange = ":end",
     partitions: Collection[int] | None = None,
+    columns: Sequence[str] | None = None,
     latest: bool = False,
+    unwrap: bool = True,
     schema: Any = None,
     raw: bool = False,
     on_error: OnError = "raise",
@@ -54,7 +61,9 @@ def scan(
 
     :param offset: as for `klamm consume --offset`, such as "-100" or "@-1h". It ends at the records that exist now
     :param partitions: their numbers; None for all
-    :param latest: only the last record of each key in each partition, and none for a key that was deleted
+    :param columns: only these columns, such as ["price", "_offset"]. Other fields of JSON are then not decoded
+    :param latest: only the last record of each key, and none for a key that was deleted
+    :param unwrap: with `latest`, the events of Debezium give the database's rows; False keeps their envelopes
     :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class
     :param raw: keep keys and values as bytes
     :param on_error: "keep" makes a bad record a row with `_error` and `_value`, instead of an `InvalidRecordError`
@@ -69,6 +78,9 @@ def scan(
     wanted = offset if isinstance(offset, RecordRange) else parse_offset_range(str(offset), time.time_ns() // 10**6)
     if raw and schema is not None:
         raise ValueError("raw and schema cannot be used together")
+    if on_error not in ("raise", "keep"):
+        raise ValueError(f'on_error must be "raise" or "keep", not {on_error!r}')
+    names_of_columns = None if columns is None else checked_names(columns)
     link = Connection(**connection)
     with link.source() as source:
         names = partitions_of(source, [topic], partitions or ())
@@ -81,14 +93,16 @@ def scan(
         gaps = find_gaps(ranges)
 
     registry = None if raw else link.registry()
-    sample = None if raw else _sample(link, ranges, gaps, sample_size)
-    decoder = Decoder(
-        topic, registry, schema=schema, prefix=prefix, on_error=on_error, timezone=timezone, sample=sample
-    )
-    return Scan(topic, ranges, link, decoder, topic_id, ranges if latest else None, progress, gaps)
+    sample = pa.RecordBatch.from_pylist([], RAW) if raw else _sample(link, ranges, gaps, sample_size)
+    if registry is None and schema is None and seem_to_name_schemas(sample):
+        logging.getLogger(__name__).warning(NO_REGISTRY, topic)
+    decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
+    reader = ChangeReader(decoder, has_envelopes=latest and are_envelopes(decoder, sample), unwrap=unwrap)
+    rows = _Rows(reader, on_error, names_of_columns)
+    return Scan(topic, ranges, link, rows, topic_id, ranges if latest else None, progress, gaps)
 
 
-def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) -> pa.RecordBatch | None:
+def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) -> pa.RecordBatch:
     """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
     end_count = 2 * sum(start < end for start, end in ranges.values())
     length = max(1, size // max(1, end_count))
@@ -104,7 +118,7 @@ def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) 
             has_value = table["_value"].null_count < len(table)
             has_read_all = length_of(heads, gaps) + length_of(tails, gaps) == length_of(ranges, gaps)
             if has_value or has_read_all:
-                return pa.concat_batches(table.to_batches()) if len(table) else None
+                return pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *table.to_batches()])
             length *= 8
 
 
@@ -138,17 +152,17 @@ class Scan:
     ranges: Ranges
     """For each partition, the first offset and the one after the last."""
     _connection: Connection
-    _decoder: Decoder
+    _rows: _Rows
     _topic_id: str
     _latest_in: Ranges | None
-    """With `latest`, the ranges before any split: a record of one part may be replaced by one of a later part."""
+    """With `latest`, the ranges before any split: a record of one part may be replaced by one of any other part."""
     _shows_progress: bool
     _gaps: GapsByPartition
 
     @property
     def schema(self) -> pa.Schema:
         """The columns."""
-        return self._decoder.schema
+        return self._rows.schema
 
     def reader(self) -> pa.RecordBatchReader:
         """Returns a new stream of batches, with the rows of each partition in order."""
@@ -180,58 +194,60 @@ class Scan:
         return f"Scan of {self.topic}: {what} in {len(self.ranges)} partition(s){columns}"
 
     def _batches(self) -> Iterator[pa.RecordBatch]:
-        decoder = copy.deepcopy(self._decoder)  # DuckDB reads in several threads at once
-        ahead: Ranges = {}  # with `latest`, the records that can replace those of this scan
-        if self._latest_in:
-            for partition, (start, _) in self.ranges.items():
-                _, end = self._latest_in[partition]
-                ahead[partition] = (start, end)
-
-        total = length_of(self.ranges, self._gaps) + length_of(ahead, self._gaps)
+        rows = copy.deepcopy(self._rows)  # DuckDB reads in several threads at once
+        all_ranges = self._latest_in or {}
+        total = length_of(self.ranges, self._gaps) + length_of(all_ranges, self._gaps)
         with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as show:
 
-            def advance(passed: Ranges) -> None:
-                show(length_of(passed, self._gaps))
+            def read(ranges: Ranges) -> Iterator[pa.RecordBatch]:
+                for raw in read_ranges(source, ranges, lambda passed: show(length_of(passed, self._gaps))):
+                    yield from rows.slices(raw)
 
-            last_offsets = _last_offsets(read_ranges(source, ahead, advance)) if self._latest_in else None
-            for raw in read_ranges(source, self.ranges, advance):
-                if last_offsets is not None:
-                    raw = _latest(raw, last_offsets)
-                if len(raw):
-                    yield decoder.decode(raw)
+            yield from rows.of(read(self.ranges), partial(read, all_ranges) if self._latest_in else None)
             if source.topic_id(self.topic) != self._topic_id:
                 raise OffsetOutOfRangeError(
                     f"topic {self.topic!r} was deleted and created again since the scan was made"
                 )
 
 
-def _last_offsets(batches: Iterator[pa.RecordBatch]) -> dict[int, pa.Array]:
-    """Returns the offsets of the last records of all keys, by partition. It holds the keys, but no values."""
-    columns = pa.schema({"_partition": pa.int32(), "_key": pa.large_binary(), "_offset": pa.int64()})
+class _Rows:
+    """Turns records into the rows of a scan, with the options that `scan` describes.
 
-    def reduced(table: pa.Table) -> pa.Table:
-        last = table.group_by(["_partition", "_key"], use_threads=False).aggregate([("_offset", "max")])
-        return last.rename_columns(columns.names)
+    :raises ValueError: one of `columns` does not exist
+    """
 
-    table = columns.empty_table()
-    rows_max = 0
-    for raw in batches:
-        table = pa.concat_tables([table, pa.table(raw.select(columns.names).cast(columns))])
-        if len(table) > rows_max:
-            table = reduced(table)
-            rows_max = 2 * len(table)
-    lists = reduced(table).group_by("_partition").aggregate([("_offset", "list")])
-    return {number.as_py(): offsets.values for number, offsets in zip(*lists.columns, strict=True)}
+    def __init__(self, reader: ChangeReader, on_error: OnError, columns: list[str] | None) -> None:
+        self._reader = reader
+        self._on_error: OnError = on_error
+        self.schema = reader.schema if columns is None else self._schema_with(columns)
+        if columns is not None and EXTRA.name not in columns:
+            reader.select([source_of(column) for column in self.schema])
 
+    def _schema_with(self, names: list[str]) -> pa.Schema:
+        prefix = self._reader.decoder.prefix
+        if self._on_error == "keep":  # otherwise a bad record would look like a row of nulls
+            names = [*names, f"{prefix}error", f"{prefix}value"]
+        chosen: dict[str, pa.Field] = {}
+        for name in names:
+            if not (columns := columns_named(name, self._reader.schema)):
+                known_names = ", ".join(self._reader.schema.names)
+                raise ValueError(f"columns: the sample of the topic has no values for {name!r}; it has {known_names}")
+            chosen |= {column.name: column for column in columns}
+        return pa.schema(chosen.values())
 
-def _latest(raw: pa.RecordBatch, last_offsets: dict[int, pa.Array]) -> pa.RecordBatch:
-    """Drops replaced records and tombstones. A record without a key replaces no other."""
-    is_kept = raw["_key"].is_null()
-    for partition in pc.unique(raw["_partition"]).to_pylist():
-        in_partition = pc.equal(raw["_partition"], partition)
-        low, high = pc.min_max(raw["_offset"].filter(in_partition)).values()
-        offsets = last_offsets.get(partition, pa.arange(0, 0))
-        offsets_in_batch = offsets.filter(pc.and_(pc.greater_equal(offsets, low), pc.less_equal(offsets, high)))
-        is_last = pc.and_(in_partition, pc.is_in(raw["_offset"], offsets_in_batch))
-        is_kept = pc.or_(is_kept, is_last)
-    return raw.filter(pc.and_(is_kept, raw["_value"].is_valid()))
+    def slices(self, raw: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
+        """Yields the records in batches whose rows fit into memory."""
+        while len(raw):
+            count = self._reader.decoder.count_within_limit(raw)
+            yield raw[:count]
+            raw = raw[count:]
+
+    def of(self, batches: Iterator[pa.RecordBatch], read_all: Records | None) -> Iterator[pa.RecordBatch]:
+        """Yields the rows of records. With `read_all`, only of those that are the last of their key there."""
+        latest = None if read_all is None else Latest(self._reader, read_all)
+        for raw in batches:
+            if latest is None:
+                yield self._reader.decoder.decode(raw, self._on_error).rows.select(self.schema.names)
+            else:
+                rows = latest.rows_in(raw, self._on_error).select(self.schema.names)
+                yield from filter(len, rows.to_batches())

@@ -29,7 +29,7 @@ from .interfaces import RecordSource
 from .raw import from_lists
 from .raw_reader import RawReader
 
-_DEFAULTS: Final[dict[str, Any]] = {"max_poll_records": 100_000}
+_DEFAULTS: Final[dict[str, Any]] = {"max_poll_records": 20_000}
 _FIXED: Final[dict[str, Any]] = {
     "isolation_level": "read_committed",
     "auto_offset_reset": "none",

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from .formats import ALIASES, NUMBER
+from .sources import source_of, with_source
+
+_DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 
 
 class Version(NamedTuple):
@@ -28,10 +31,11 @@ class Column:
 
     def __init__(self, field: pa.Field) -> None:
         self.name: str = field.name
+        self.first_name: Final[str] = field.name
         self._suffix = ""
         self._type = field.type  # of a nested type, only the kind counts
         self._metadata = _markers(field)
-        self._children = [Column(item) for item in _items(field.type)]
+        self.children = [Column(item) for item in _items(field.type)]
         self.sources: dict[Hashable, str] = {}
         """The field's name in each version, by the version's key."""
         self._numbers: set[tuple[str, bytes | None]] = set()
@@ -43,10 +47,11 @@ class Column:
 
     def field(self) -> pa.Field:
         """Returns the united field, which is nullable at any depth."""
-        return pa.field(self._full_name, self._united_type(), metadata=self._metadata or None)
+        field = pa.field(self.name, self._united_type(), metadata=self._metadata or None)
+        return with_source(field.with_name(self._full_name), source_of(field))
 
     def _united_type(self) -> pa.DataType:
-        fields = [child.field() for child in self._children]
+        fields = [child.field() for child in self.children]
         if pa.types.is_struct(self._type):
             return pa.struct(fields)
         if pa.types.is_map(self._type):
@@ -63,10 +68,10 @@ class Column:
             self._numbers.add((version.message, number))
         if pa.types.is_struct(field.type):
             self._add_fields(list(field.type), version)
-        elif not self._children:
-            self._type = _widened(self._type, field.type)
+        elif not self.children:
+            self._type = widened(self._type, field.type)
         else:
-            for child, item in zip(self._children, _items(field.type), strict=True):
+            for child, item in zip(self.children, _items(field.type), strict=True):
                 child.add(item, version)
 
     def _add_fields(self, fields: list[pa.Field], version: Version) -> None:
@@ -76,21 +81,21 @@ class Column:
             child = matches.get(field.name)
             if child is None:
                 child = Column(field)
-                self._children.append(child)
+                self.children.append(child)
             elif version.renames and child.name != field.name:
                 child.name = field.name
                 child._suffix = ""
             child.add(field, version)
 
         taken_names = set()
-        for child in self._children:  # the older column keeps its name
+        for child in self.children:  # the older column keeps its name
             while child._full_name in taken_names:
                 child._suffix += f"_{version.suffix}"
             taken_names.add(child._full_name)
 
     def _match(self, fields: list[pa.Field], version: Version) -> dict[str, Column]:
         """Claims for each field the column that it continues, if any, and returns these by the fields' names."""
-        index = _ColumnIndex(self._children, version.message)
+        index = _ColumnIndex(self.children, version.message)
         matches: dict[str, Column] = {}
         # A number is the best sign that two fields are the same. All fields try one sign before any tries the next.
         for find_columns in (index.by_number, index.by_name, index.by_alias, index.by_former_name):
@@ -106,10 +111,10 @@ class Column:
 
     def _fits(self, field: pa.Field) -> bool:
         """Returns True if this column can hold the field's values, if need be with a wider type."""
-        if pa.types.is_struct(self._type) or self._children:
-            pairs = zip(self._children, _items(field.type), strict=False)
+        if pa.types.is_struct(self._type) or self.children:
+            pairs = zip(self.children, _items(field.type), strict=False)
             return self._type.id == field.type.id and all(child._fits(item) for child, item in pairs)
-        return self._metadata == _markers(field) and _widened(self._type, field.type) is not None
+        return self._metadata == _markers(field) and widened(self._type, field.type) is not None
 
     def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
         """Converts the values of one version to the united type.
@@ -121,13 +126,13 @@ class Column:
         """
         if pa.types.is_struct(to):
             return self._convert_structs(array, key, to)
-        if self._children:
+        if self.children:
             return self._convert_lists(array, key, to)
         return array if array.type == to else array.cast(to)
 
     def _convert_structs(self, structs: pa.StructArray, key: Hashable, to: pa.StructType) -> pa.StructArray:
         arrays = []
-        for child, field in zip(self._children, to, strict=True):
+        for child, field in zip(self.children, to, strict=True):
             if key in child.sources:
                 arrays.append(child.convert(structs.field(child.sources[key]), key, field.type))
             else:
@@ -138,13 +143,13 @@ class Column:
     def _convert_lists(self, lists: pa.ListArray, key: Hashable, to: pa.DataType) -> pa.Array:
         """Converts the items of lists or maps. In Arrow, a map is a list of structs with a key and a value."""
         if pa.types.is_map(to):
-            key_column, value_column = self._children
+            key_column, value_column = self.children
             map_keys, map_values = lists.values.flatten()
             map_keys = key_column.convert(map_keys, key, to.key_type)
             map_values = value_column.convert(map_values, key, to.item_type)
             items = pa.StructArray.from_arrays([map_keys, map_values], fields=_items(to))
         else:
-            items = self._children[0].convert(lists.values, key, to.value_type)
+            items = self.children[0].convert(lists.values, key, to.value_type)
         validity, offsets, *_ = lists.buffers()
         return pa.Array.from_buffers(to, len(lists), [validity, offsets], offset=lists.offset, children=[items])
 
@@ -195,12 +200,13 @@ def _markers(field: pa.Field) -> dict[bytes, bytes]:
     return {name: value for name, value in (field.metadata or {}).items() if name not in (NUMBER, ALIASES)}
 
 
-def _widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
+def widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
     """Returns a type for the values of both types, or None if there is none."""
     if first == second:
         return first
-    # Arrow alone would also unite decimals with floats, and round them.
-    families = (_is_integer_or_float, pa.types.is_decimal, pa.types.is_temporal)
+    if pa.types.is_decimal(first) or pa.types.is_decimal(second):
+        return _widened_decimal(first, second)
+    families = (_is_integer_or_float, pa.types.is_temporal)
     if not any(is_member(first) and is_member(second) for is_member in families):
         return None
     has_sign = pa.types.is_signed_integer(first) or pa.types.is_signed_integer(second)
@@ -211,6 +217,17 @@ def _widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
     except pa.ArrowException:
         return None
     return united.field(0).type
+
+
+def _widened_decimal(*types: pa.DataType) -> pa.DataType | None:
+    """Returns a decimal for the values of decimals and integers. Arrow would also take floats, and round them."""
+    if not all(pa.types.is_decimal(kind) or pa.types.is_integer(kind) for kind in types):
+        return None
+    scale = max(getattr(kind, "scale", 0) for kind in types)
+    whole_digits = max(
+        kind.precision - kind.scale if pa.types.is_decimal(kind) else len(str(2**kind.bit_width)) for kind in types
+    )
+    return pa.decimal128(whole_digits + scale, scale) if whole_digits + scale <= _DIGITS_MAX else None
 
 
 def _is_integer_or_float(arrow_type: pa.DataType) -> bool:

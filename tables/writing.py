@@ -123,7 +123,7 @@ def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
     """
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
         newest = scan(topic, offset="-3", raw=True, progress=False, **arguments).reader().read_all()
-        if seem_to_name_schemas(newest["_value"]):
+        if len(newest) and seem_to_name_schemas(pa.concat_batches(newest.to_batches())):
             raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
 
 

@@ -22,6 +22,7 @@ class CursorReader:
     """The `BatchReader` of the compiled build. Each poll has its own."""
 
     def __init__(self) -> None:
+        self._bytes_max = _POLL_BYTES_MAX
         self.errors = _ERRORS
         self.is_full = False
         self._size_bytes = 0
@@ -39,7 +40,7 @@ class CursorReader:
         data = buffer[position + HEADER_SIZE : position + header.size_bytes]
         data = data and decompress(data, header.compression, RECORD_BATCH_BYTES_MAX)
         self._size_bytes += len(data)
-        self.is_full = self._size_bytes >= _POLL_BYTES_MAX
+        self.is_full = self._size_bytes >= self._bytes_max
         return data
 
     def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:

@@ -70,9 +70,9 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
             except FileNotFoundError as error:
                 advice = "if the table's folder was moved or deleted, put it back or choose another table"
                 raise FileNotFoundError(f"{advice}: {error}") from None
-            if not table.metadata_location.startswith(f"{self._url}/"):  # it would write to the original's files
+            newest = _path_of(table.metadata_location)
+            if _path_of(self._url) not in newest.parents:  # it would write to the original's files
                 raise SinkError(f"the folder was moved or copied, but its table is still at {table.location()}")
-            newest = Path(table.metadata_location.removeprefix("file://"))
             hint = newest.with_name("version-hint.text")
             text = newest.name.removesuffix(".metadata.json").encode()
             if hint.exists() and hint.read_bytes() == text:
@@ -81,6 +81,11 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
             with _DurableFile(unfinished, "w") as file:
                 file.write(text)
             unfinished.replace(hint)
+
+
+def _path_of(location: str) -> Path:
+    """Returns the path in a local URL. Java writes file:/a, and Python file:///a (RFC 8089)."""
+    return Path(re.sub(r"^file:(//)?", "", location))
 
 
 def file_id(table: Table) -> uuid.UUID:
@@ -99,8 +104,8 @@ class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
 
     def new_output(self, location: str) -> Any:
         output = super().new_output(location)
-        path = Path(location.removeprefix("file://"))
-        warehouse = Path(self.properties["warehouse"].removeprefix("file://"))
+        path = _path_of(location)
+        warehouse = _path_of(self.properties["warehouse"])
         if warehouse in path.parent.parents:  # that folder may have existed before, and be open to all accounts
             table_folder = warehouse / path.relative_to(warehouse).parts[0]
             table_folder.mkdir(mode=0o700, exist_ok=True)

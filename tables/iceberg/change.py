@@ -9,22 +9,51 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.expressions import AlwaysTrue
 from pyiceberg.io.pyarrow import ArrowScan
-from pyiceberg.manifest import DataFile
+from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
+from pyiceberg.partitioning import PartitionSpec
 from pyiceberg.table import DataScan, FileScanTask, Table
-from pyiceberg.table.update import AssertTableUUID, update_table_metadata
+from pyiceberg.table.snapshots import Operation
+from pyiceberg.table.update import (
+    AddPartitionSpecUpdate,
+    AssertDefaultSpecId,
+    AssertTableUUID,
+    update_table_metadata,
+)
+from pyiceberg.table.update.schema import UpdateSchema
 
 from .catalog import file_id
-from .library_names import OpenTransaction, delete_old_metadata, mark_as_replace, write_data_files
+from .columns import arrow_columns, conformed, fitted
+from .library_names import (
+    OpenTransaction,
+    SnapshotProducer,
+    delete_old_metadata,
+    read_position_deletes,
+    write_data_files,
+)
 
+DAY_PARTITION: Final = "timestamp_day"
+"""How the name of the partition field ends, if a sink has created the table."""
+_DAYS_MAX: Final = 100
+"""Rows of more days go into one file outside of the partitions. Otherwise each record could cost a file."""
 _ATTEMPTS: Final = 10
+_POSITION_DELETES: Final = pa.schema(
+    [
+        pa.field("file_path", pa.string(), nullable=False, metadata={"PARQUET:field_id": "2147483546"}),
+        pa.field("pos", pa.int64(), nullable=False, metadata={"PARQUET:field_id": "2147483545"}),
+    ]
+)
+"""From "Position Delete Files" in Iceberg's specification."""
 
 
 def commit(table: Table, prepare: Callable[[Change], bool]) -> bool:
@@ -70,36 +99,120 @@ class Change(OpenTransaction):
         return list(DataScan(self.table_metadata, self.table.io).plan_files())
 
     def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
-        """Returns the rows of files, by default with all columns."""
+        """Returns the rows of files that are not deleted, by default with all columns."""
         schema = self.table_metadata.schema().select(*columns) if columns else self.table_metadata.schema()
         return ArrowScan(self.table_metadata, self.table.io, schema, AlwaysTrue()).to_table(tasks)
+
+    def read_by_position(self, task: FileScanTask, *columns: str) -> pa.Table:
+        """Returns all rows of a file, including the deleted ones, so that a row's number is its position."""
+        return self.read([FileScanTask(task.file)], *columns)
+
+    def deleted_positions(self, tasks: Sequence[FileScanTask]) -> dict[str, pa.Array]:
+        """Returns the positions of the deleted rows in each of these files, by its path."""
+        by_path = read_position_deletes(tasks, self.table.io)
+        positions = {}
+        for task in tasks:
+            chunks = [chunk for column in by_path.get(task.file.file_path, ()) for chunk in column.chunks]
+            positions[task.file.file_path] = pa.chunked_array(chunks, pa.int64()).unique()
+        return positions
+
+    def with_columns_for(self, rows: pa.Table) -> pa.Table:
+        """Stages the columns that the rows need, and returns the rows with all columns of the table."""
+        try:
+            placed = fitted(rows, arrow_columns(self.table_metadata.schema()))
+        except pa.ArrowInvalid as error:
+            raise CommitFailedException(f"another writer has added a column with another type: {error}") from None
+        _KeepingRequired(self).union_by_name(placed.schema).commit()
+        return conformed(placed, arrow_columns(self.table_metadata.schema()))
+
+    def can_replace_column(self, name: str) -> bool:
+        """Returns True if neither the partitions nor the order nor a constraint of the table refer to the column."""
+        metadata = self.table_metadata
+        column = metadata.schema().find_field(name)
+        layouts = (*metadata.partition_specs, *metadata.sort_orders)
+        is_used = any(field.source_id == column.field_id for layout in layouts for field in layout.fields)
+        return not (is_used or column.required)
+
+    def replace_column(self, name: str, arrow_type: pa.DataType) -> None:
+        """Stages an empty column of another type in the place of this one."""
+        schema = self.table_metadata.schema()
+        comment = schema.find_field(name).doc
+        names = [field.name for field in schema.fields]
+        self.update_schema().delete_column(name).commit()
+        column = pa.field(name, arrow_type, metadata={"doc": comment} if comment else None)
+        self.update_schema().union_by_name(pa.schema([column])).commit()
+        if following_names := names[names.index(name) + 1 :]:
+            self.update_schema().move_before(name, following_names[0]).commit()
 
     def write(self, rows: pa.Table) -> list[DataFile]:
         """Writes files, which are not yet part of the table."""
         if not len(rows):
             return []
-        return write_data_files(self.table_metadata, rows, self.table.io, file_id(self.table))
+        metadata = self.table_metadata
+        if self._has_too_many_days(rows):
+            spec_id = self._unpartitioned_spec_id()
+            metadata = self.table_metadata.model_copy(update={"default_spec_id": spec_id})
+        return write_data_files(metadata, rows, self.table.io, file_id(self.table))
 
-    def add(self, files: Iterable[DataFile], summary: Mapping[str, str]) -> None:
-        """Stages a snapshot with more files, or with none."""
-        self._snapshot(self.append_producer(summary), (), files)
+    def _has_too_many_days(self, rows: pa.Table) -> bool:
+        partition_fields = self.table_metadata.spec().fields
+        if len(partition_fields) != 1 or not partition_fields[0].name.endswith(DAY_PARTITION):
+            return False  # the table's owner has chosen the partitions
+        times = rows[self.table_metadata.schema().find_column_name(partition_fields[0].source_id)]
+        return bool(pc.count_distinct(times.cast(pa.date32())).as_py() > _DAYS_MAX)
 
-    def replace(
-        self, old: Iterable[FileScanTask], new: Iterable[DataFile], summary: Mapping[str, str], *, same_rows: bool
+    def _unpartitioned_spec_id(self) -> int:
+        """Returns the id of the spec without partitions. It stages one if the table has none."""
+        metadata = self.table_metadata
+        for spec in metadata.partition_specs:
+            if spec.is_unpartitioned():
+                return int(spec.spec_id)
+        spec_id: int = max(metadata.specs()) + 1
+        unchanged = AssertDefaultSpecId(default_spec_id=metadata.default_spec_id)
+        self.stage(AddPartitionSpecUpdate(spec=PartitionSpec(spec_id=spec_id)), [unchanged])
+        return spec_id
+
+    def write_deletes(self, positions: Iterable[tuple[FileScanTask, pa.Array]]) -> list[DataFile]:
+        """Writes one file of position deletes for each partition. They are not yet part of the table."""
+        by_partition = defaultdict(list)
+        for task, numbers in positions:
+            if len(numbers):
+                deletes = pa.table([pa.repeat(task.file.file_path, len(numbers)), numbers], _POSITION_DELETES)
+                by_partition[task.file.spec_id, task.file.partition].append(deletes)
+        return [self._write_deletes(pa.concat_tables(tables), *where) for where, tables in by_partition.items()]
+
+    def _write_deletes(self, deletes: pa.Table, spec_id: int, partition: Any) -> DataFile:
+        path = self.table.location_provider().new_data_location(f"{file_id(self.table)}-deletes.parquet")
+        output = self.table.io.new_output(path)
+        with output.create() as stream:
+            ordered = deletes.sort_by([(name, "ascending") for name in deletes.column_names])
+            pyarrow.parquet.write_table(ordered, stream, compression="zstd", use_dictionary=["file_path"])
+        file = DataFile.from_args(
+            content=DataFileContent.POSITION_DELETES,
+            file_path=path,
+            file_format=FileFormat.PARQUET,
+            partition=partition,
+            record_count=len(deletes),
+            file_size_in_bytes=len(output),
+        )
+        file.spec_id = spec_id
+        return file
+
+    def snapshot(
+        self,
+        added: Collection[DataFile],
+        removed: Collection[DataFile],
+        summary: Mapping[str, str],
+        *,
+        same_rows: bool = False,
     ) -> None:
-        """Stages a snapshot with other files."""
-        producer = self.update_snapshot(summary).overwrite()
-        if same_rows:  # readers of changes skip the operation "replace"
-            mark_as_replace(producer)
-        self._snapshot(producer, old, new)
+        """Stages a snapshot with other files, or with the same.
 
-    def _snapshot(self, producer: Any, old: Iterable[FileScanTask], new: Iterable[DataFile]) -> None:
-        producer.commit_uuid = file_id(self.table)
-        for task in old:
-            producer.delete_data_file(task.file)
-        for file in new:
-            producer.append_data_file(file)
-        producer.commit()
+        :param same_rows: the new files have the rows of the old ones, so readers of changes can skip the snapshot
+        """
+        is_append = not removed and all(file.content == DataFileContent.DATA for file in added)
+        operation = Operation.APPEND if is_append else Operation.REPLACE if same_rows else Operation.OVERWRITE
+        SnapshotProducer(self, operation, added, set(removed), summary, file_id(self.table)).commit()
 
     def send(self) -> None:
         """Asks the catalog once to accept the staged updates.
@@ -113,3 +226,10 @@ class Change(OpenTransaction):
         table.refresh()  # in a folder, this also writes the version hint
         if isinstance(table.catalog, MetastoreCatalog):  # a REST catalog does this itself
             delete_old_metadata(table, before, response.metadata)
+
+
+class _KeepingRequired(UpdateSchema):  # type: ignore[misc]
+    """Adds and widens columns, but leaves those required that the table's owner has made so."""
+
+    def make_column_optional(self, path: Any) -> UpdateSchema:
+        return self

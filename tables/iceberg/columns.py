@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-import re
+import uuid
+from collections import defaultdict
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
-from pyiceberg.schema import make_compatible_name
+from pyiceberg.io.pyarrow import schema_to_pyarrow
+from pyiceberg.schema import Schema, make_compatible_name
+
+from ..formats.casts import LISTS, lists_of, type_name
+from ..sources import source_of, with_source
+from ..versions import widened
 
 _MICROSECONDS: Final = range(-62_135_596_800 * 10**6, 253_402_300_800 * 10**6)
 """The years 1 to 9999. pyiceberg computes a file's statistics with Python's datetime, which has no others."""
@@ -20,34 +27,108 @@ class _ConflictError(Exception):
     """The column's type cannot hold the values, and Iceberg cannot widen it to one that can."""
 
 
-def storable(rows: pa.RecordBatch, values: pa.BinaryArray, prefix: str) -> pa.Table:
-    """Returns the same rows with Iceberg's types. One that does not fit gets an error, and its bytes from `values`."""
+def arrow_columns(schema: Schema) -> pa.Schema:
+    """Returns a table's columns with their comments, all nullable, and with the types that decoders give."""
+    return pa.schema(map(_usual_field, schema_to_pyarrow(schema, include_field_ids=False)))
+
+
+def _usual_field(field: pa.Field) -> pa.Field:
+    kind = field.type
+    if pa.types.is_struct(kind):
+        kind = pa.struct(map(_usual_field, kind))
+    elif pa.types.is_map(kind):
+        kind = pa.map_(_usual_field(kind.key_field).type, _usual_field(kind.item_field).type)
+    elif isinstance(kind, LISTS):
+        kind = pa.list_(_usual_field(kind.value_field).type)
+    return pa.field(field.name, _LARGE.get(kind, kind), metadata=field.metadata)
+
+
+def conformed(rows: pa.Table, columns: pa.Schema) -> pa.Table:
+    """Returns fitted rows with exactly these columns. Those that they lack are null."""
+    names = set(rows.column_names)
+    arrays = [
+        rows[column.name].cast(column.type) if column.name in names else pa.nulls(len(rows), column.type)
+        for column in columns
+    ]
+    return pa.table(arrays, columns)
+
+
+def storable(rows: pa.Table, values: pa.BinaryArray, prefix: str, columns: pa.Schema) -> pa.Table:
+    """Returns the rows as `fitted` does. One that does not fit gets an error, and its bytes from `values`."""
     try:
-        return fitted(pa.table(rows), pa.schema([]))
+        return fitted(rows, columns)
     except pa.ArrowInvalid as error:
         if half := len(rows) // 2:
-            parts = [storable(rows[:half], values[:half], prefix), storable(rows[half:], values[half:], prefix)]
+            parts = [
+                storable(rows[:half], values[:half], prefix, columns),
+                storable(rows[half:], values[half:], prefix, columns),
+            ]
         else:
-            empty = fitted(pa.table(rows[:0]), pa.schema([]))  # adds the columns that the bad row lacks
-            parts = [empty, _bad_row(rows, values, prefix, error)]
+            empty = fitted(rows[:0], columns)  # adds the columns that the bad row lacks
+            parts = [empty, _bad_row(rows, values, prefix, columns, error)]
         return pa.concat_tables(parts, promote_options="default")
 
 
-def _bad_row(row: pa.RecordBatch, value: pa.BinaryArray, prefix: str, error: Exception) -> pa.Table:
+def _bad_row(row: pa.Table, value: pa.BinaryArray, prefix: str, columns: pa.Schema, error: Exception) -> pa.Table:
     """Returns a row with the error, the value's bytes, and those of the sink's own columns that Iceberg can store."""
-    columns = {f"{prefix}error": [f"Iceberg cannot store the record: {error}"], f"{prefix}value": value}
-    for name in ("partition", "offset", "timestamp", "key", "headers", "deleted"):
+    bad_row = pa.table({f"{prefix}error": [f"Iceberg cannot store the record: {error}"], f"{prefix}value": value})
+    own_names = {prefix + name for name in ("partition", "offset", "timestamp", "key", "headers", "deleted")}
+    for name in own_names.intersection(row.column_names):
         with suppress(pa.ArrowInvalid):
-            columns[prefix + name] = _fitted(row[prefix + name], None)
-    return pa.table(columns)
+            own = fitted(row.select([name]), columns)
+            bad_row = bad_row.append_column(own.field(0), own[0])
+    return bad_row
 
 
 def fitted(rows: pa.Table, columns: pa.Schema) -> pa.Table:
     """Returns rows that a table with these columns can take once it has added or widened some.
 
-    A field that conflicts with its column gets its type as a suffix, such as `price_double`.
+    A field that conflicts with its column gets another one with its type as a suffix, such as `price_double`.
+
+    :raises pa.ArrowInvalid: a value does not fit the column for its type
     """
-    return pa.Table.from_struct_array(_fitted(rows.to_struct_array().combine_chunks(), pa.struct(columns)))
+    fields, arrays = _fitted_fields(rows.schema, [column.combine_chunks() for column in rows.columns], columns)
+    return pa.table(arrays, pa.schema(fields))
+
+
+def wider_columns(fields: pa.Schema, columns: pa.Schema) -> dict[str, pa.DataType]:
+    """Returns the columns that could hold their field with a type to which Iceberg cannot widen them, and that type."""
+    wider_types = {}
+    placed = fitted(fields.empty_table(), columns).schema
+    for field in placed:
+        source = source_of(field)
+        if field.name not in columns.names and source in columns.names and source in fields.names:
+            own_type = fitted(fields.empty_table().select([source]), pa.schema([])).field(0).type
+            if own_type == field.type and (wider_type := widened(columns.field(source).type, field.type)):
+                wider_types[source] = wider_type
+    return wider_types
+
+
+def lacks_required(rows: pa.Table, schema: Schema) -> pa.Array:
+    """Returns true for each fitted row that has a null where the table requires a value."""
+    return _struct_lacks_required(rows.to_struct_array().combine_chunks(), schema.as_struct())
+
+
+def _lacks_required(values: pa.Array, field: Any) -> pa.Array:
+    kind = field.field_type
+    is_lacking = values.is_null() if field.required else pa.repeat(False, len(values))
+    if kind.is_primitive or values.null_count == len(values):
+        return is_lacking
+    if kind.is_struct:
+        return pc.or_(is_lacking, _struct_lacks_required(values, kind))
+    is_map = pa.types.is_map(values.type)
+    lists = lists_of(values, field.name, is_map=is_map)
+    items, item_field = (lists.values.field(1), kind.value_field) if is_map else (lists.values, kind.element_field)
+    lacking_rows = pc.list_parent_indices(lists).filter(_lacks_required(items, item_field))
+    return pc.or_(is_lacking, pc.is_in(pa.arange(0, len(values)), lacking_rows))
+
+
+def _struct_lacks_required(values: pa.StructArray, kind: Any) -> pa.Array:
+    arrays = dict(zip(values.type.names, values.flatten(), strict=True))
+    is_lacking = pa.repeat(False, len(values))
+    for field in kind.fields:
+        is_lacking = pc.or_(is_lacking, _lacks_required(arrays.get(field.name, pa.nulls(len(values))), field))
+    return pc.and_(is_lacking, values.is_valid())
 
 
 def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
@@ -56,12 +137,15 @@ def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     :raises _ConflictError: they need another column
     """
     kind = values.type
+    if pa.types.is_null(kind) and column is not None:
+        return pa.nulls(len(values), column)
     if not pa.types.is_nested(kind):
-        return _fitted_primitive(values, _LARGE.get(column, column))
-    if column is not None and _name_of(column) != _name_of(kind):
+        return _fitted_primitive(values, column)
+    if column is not None and type_name(column) != type_name(kind):
         raise _ConflictError
     if pa.types.is_struct(kind):
-        return _fitted_struct(values, {} if column is None else {field.name: field.type for field in column})
+        fields, arrays = _fitted_fields(kind, values.flatten(), column or ())
+        return pa.StructArray.from_arrays(arrays, fields=fields, mask=values.is_null())
     values = pa.concat_arrays([values])  # `values` and `items` of a slice also have what is outside it
     if pa.types.is_map(kind):
         keys = _fitted(values.keys, None if column is None else column.key_type)
@@ -73,36 +157,78 @@ def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     return pa.ListArray.from_arrays(values.offsets, items, mask=values.is_null())
 
 
-def _fitted_struct(values: pa.StructArray, columns: dict[str, pa.DataType]) -> pa.StructArray:
-    names = values.type.names
-    fields: dict[str, pa.Array] = {}
-    owners = {make_compatible_name(name): name for name in columns}  # in Parquet files, "a b" is named "a_x20b"
-    for own_name, field in zip(names, values.flatten(), strict=True):
-        name = own_name.replace(".", "_")  # in Iceberg, dots are for nested fields
-        while True:
-            is_free = name and name not in fields and (name == own_name or name not in names)
-            if is_free and owners.setdefault(make_compatible_name(name), name) == name:
-                with suppress(_ConflictError):
-                    fields[name] = _fitted(field, columns.get(name))
-                    break
-            name += f"_{_name_of(field.type)}"
-    return pa.StructArray.from_arrays(list(fields.values()), list(fields), mask=values.is_null())
+def _fitted_fields(
+    fields: Iterable[pa.Field], arrays: list[pa.Array], columns: Iterable[pa.Field]
+) -> tuple[list[pa.Field], list[pa.Array]]:
+    """Puts each field into the first column that is for this field and holds its type, or else into a new one."""
+    fields = list(fields)
+    by_source = defaultdict(list)
+    spellings = set()
+    for column in columns:
+        by_source[source_of(column)].append(column)
+        spellings.add(_spelling(column.name))
+    field_names = {field.name for field in fields}
+
+    placed: dict[str, pa.Array] = {}
+    sources = {}
+    for field, values in zip(fields, arrays, strict=True):
+        source = source_of(field)
+        name = _place(values, sorted(by_source[source], key=lambda column: column.name != field.name), placed)
+        if name is None:
+            name = field.name.replace(".", "_")  # in Iceberg, dots are for nested fields
+            while not name or _spelling(name) in spellings or (name != field.name and name in field_names):
+                name += f"_{type_name(values.type)}"
+            spellings.add(_spelling(name))
+            placed[name] = _fitted(values, None)
+        sources[name] = source
+    placed_fields = [with_source(pa.field(name, values.type), sources[name]) for name, values in placed.items()]
+    return placed_fields, list(placed.values())
+
+
+def _place(values: pa.Array, candidates: list[pa.Field], placed: dict[str, pa.Array]) -> str | None:
+    """Adds the values to `placed` for the first column that holds them, and returns its name."""
+    for column in candidates:
+        with suppress(_ConflictError):
+            converted = _fitted(values, column.type)
+            other = placed.get(column.name)
+            if other is None:
+                placed[column.name] = converted
+                return str(column.name)
+            if other.type == converted.type:  # a scan has two columns for types that are one in Iceberg
+                placed[column.name] = pc.coalesce(other, converted)
+                return str(column.name)
+    return None
+
+
+def _spelling(name: str) -> str:
+    """Returns what must differ between the names of columns.
+
+    DuckDB and Spark ignore the case, and in Parquet files, "a b" is named "a_x20b".
+    """
+    return str(make_compatible_name(name).lower())
 
 
 def _fitted_primitive(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     values = _converted(values)
     kind = values.type
-    if column is None or kind == column or _WIDER.get(column) == kind or _WIDER.get(kind) == column:
+    if column is None or kind == column or _WIDER.get(column) == kind:
         return values
     # pyiceberg would also accept another scale, after which the old files mean other numbers.
-    if pa.types.is_decimal(kind) and pa.types.is_decimal(column) and kind.scale == column.scale:
+    has_same_scale = pa.types.is_decimal(kind) and pa.types.is_decimal(column) and kind.scale == column.scale
+    if has_same_scale and kind.precision > column.precision:
         return values
-    if values.null_count == len(values):  # the type that was inferred for JSON's null is only a guess
-        return pa.nulls(len(values), column)
-    if pa.types.is_integer(kind) and column == pa.float64():
-        with suppress(pa.ArrowInvalid):  # a number would be rounded
-            return values.cast(column)
+    if widened(column, kind) == column and not (pa.types.is_integer(kind) and column == pa.float32()):
+        return values.cast(column)
+    if kind == pa.string() and column == pa.uuid():
+        return _uuids(values)
     raise _ConflictError
+
+
+def _uuids(texts: pa.StringArray) -> pa.Array:
+    try:
+        return pa.array([None if text is None else uuid.UUID(text).bytes for text in texts.to_pylist()], pa.uuid())
+    except ValueError:
+        raise pa.ArrowInvalid("a text for a column of UUIDs is none") from None
 
 
 def _converted(values: pa.Array) -> pa.Array:
@@ -127,8 +253,3 @@ def _converted(values: pa.Array) -> pa.Array:
     if pa.types.is_decimal(kind):
         return values.cast(pa.string() if kind.precision > 38 else pa.decimal128(kind.precision, kind.scale))
     return values.cast(pa.string() if pa.types.is_null(kind) else _LARGE.get(kind, kind))
-
-
-def _name_of(kind: pa.DataType) -> str:
-    """Returns a word such as "double", "list" or "timestamp"."""
-    return re.split(r"\W|128|256", str(kind).removeprefix("large_"))[0]

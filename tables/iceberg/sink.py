@@ -12,14 +12,11 @@ import os
 import re
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from functools import partial
 from itertools import count
 from typing import Any, Final, Unpack
 
-import pyarrow as pa
-import pyarrow.compute as pc
 from pyiceberg.catalog import Catalog
 
 from ...client import ConsumerRebalanceListener, TopicPartition
@@ -30,23 +27,22 @@ from ...proto.refusals import REFUSED_RESOURCE
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ..connection import Connection, ConnectionArguments
-from ..decoding import Decoder
+from ..selection import checked_names
 from ..source import gaps_in, length_of
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
-from .columns import storable
+from .key_changes import without_waiting
 from .metrics import Progress
-from .table import SinkTable
+from .pending import Pending
+from .rows import RowMaker, RowOptions
+from .tables import SinkTables
 
 logger = logging.getLogger(__name__)
 
-COMMIT_BYTES: Final = 128 << 20
 _POLL_MS: Final = 200
 _FEW_ATTEMPTS: Final = 4
 _ATTEMPTS_UNTIL_END: Final = 20
-_OWN: Final = os.urandom(16).hex()
-"""The decoder's prefix. With a known one, a single record with a field such as `_key` would stop the sink for good."""
-_NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
+_DELETED_KEYS_KEPT_MS: Final = 3600 * 1000
 
 
 def sink(
@@ -59,7 +55,10 @@ def sink(
     until_end: bool = False,
     upkeep: bool = True,
     skip_missing: bool = False,
+    columns: Sequence[str] | None = None,
     schema: Any = None,
+    raw: bool = False,
+    unwrap: bool = True,
     prefix: str = "_",
     timezone: str | None = None,
     metrics: int | str | None = None,
@@ -68,7 +67,7 @@ def sink(
 ) -> Progress:
     """Copies a topic into an Iceberg table, each record exactly once, and returns what it has done.
 
-    The table has the columns of `scan`, which also describes `schema`, `prefix`, `timezone` and how to connect.
+    The table has the columns of `scan`, which also describes `schema`, `raw`, `prefix`, `timezone` and how to connect.
 
     Example:
 
@@ -80,13 +79,15 @@ def sink(
     :param catalog: a local folder, or a catalog of pyiceberg
     :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
     :param upsert: keep only the last record of each key, and no deleted key. None: if the topic is compacted.
-    :param every_s: the time between commits. It also commits when it holds 128 MB.
+    :param every_s: the time between commits. It also commits when it holds 32 MB.
     :param until_end: read all partitions without joining the group, and return when the table has all that exists now
     :param upkeep: merge small files, expire old snapshots, and delete unused files
     :param skip_missing: go on with a warning if records were deleted before they were read
+    :param columns: only these fields of the values. The table always has `_offset` and the like.
+    :param unwrap: in an upsert, the events of Debezium give the database's rows; False keeps their envelopes
     :param metrics: serve metrics at HOST:PORT, or at this port of the loopback interface
     :param stop: when it is set, the sink commits what it has read, and returns
-    :raises SinkError: records are missing, the table is from another topic, or it cannot be written
+    :raises SinkError: records or the registry are missing, or the table is from another topic or cannot be written
     :raises KafkaError: the topic cannot be read
     """
     if not every_s > 0:
@@ -95,11 +96,17 @@ def sink(
         raise KafkaConfigurationError("the prefix must be a word such as kafka_, without a dot, a hyphen or a space")
     name = table or re.sub(r"\W", "_", topic)
     progress = Progress(topic, name if "." in name else f"{NAMESPACE}.{name}")
+    if raw and (schema is not None or columns is not None):
+        raise KafkaConfigurationError("raw cannot be used with schema or columns")
+    try:
+        names = None if columns is None else checked_names(columns)
+    except ValueError as error:
+        raise KafkaConfigurationError(str(error)) from None
     running = Sink(
         Connection(**arguments),
         progress,
         stop or threading.Event(),
-        new_decoder=partial(Decoder, topic, schema=schema, timezone=timezone, prefix=_OWN, on_error="keep"),
+        row_options=RowOptions(schema=schema, columns=names, raw=raw, unwrap=unwrap, timezone=timezone),
         prefix=prefix,
         every_s=every_s,
         upkeep=upkeep,
@@ -111,10 +118,7 @@ def sink(
 
 
 class Sink(ConsumerRebalanceListener):
-    """The state of one call of `sink`, which describes the options.
-
-    :param new_decoder: makes a `Decoder` for the topic from a registry and a sample
-    """
+    """The state of one call of `sink`, which describes the options."""
 
     def __init__(
         self,
@@ -122,7 +126,7 @@ class Sink(ConsumerRebalanceListener):
         progress: Progress,
         stop: threading.Event,
         *,
-        new_decoder: Callable[..., Decoder],
+        row_options: RowOptions,
         prefix: str,
         every_s: float,
         upkeep: bool,
@@ -133,18 +137,15 @@ class Sink(ConsumerRebalanceListener):
         self._stop = stop
         self._topic = progress.topic
         self._prefix = prefix
-        self._new_decoder = new_decoder
+        self._row_options = row_options
         self._every_s = every_s
         self._upkeep = upkeep
         self._skip_missing = skip_missing
 
-        self._decoder: Decoder | None = None
-        self._errors: SinkTable | None = None
-        # The batches are exactly the records from `_begun` to `_reached`, which have the same partitions.
-        self._batches: list[pa.RecordBatch] = []
+        # The pending records are exactly those from `_begun` to `_reached`, which have the same partitions.
+        self._pending = Pending()
         self._begun: dict[int, int] = {}
         self._reached: dict[int, int] = {}
-        self._bytes = 0
         self._due_s = 0.0
         self._must_rewind = True
         self._is_running = False
@@ -190,23 +191,26 @@ class Sink(ConsumerRebalanceListener):
         return all(self._reached.get(name.partition, -1) >= end for name, end in ends.items())
 
     def _open(self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition]) -> None:
-        self._new_decoder(registry=None)  # refuses a wrong option now, and not at the first commit
+        self._row_maker = RowMaker(self._topic, self._connection.registry(), self._row_options)
         self._catalog = open_catalog(catalog)
-        self._table = self._table_named(self._progress.table, self._upsert)
+        self._open_tables()
+        self._row_maker.check_registry(self._table)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             starts = self._source.beginning_offsets(names)
             self._table.commit(None, {}, {name.partition: offset for name, offset in starts.items()})
 
-    def _table_named(self, name: str, upsert: bool) -> SinkTable:
-        return SinkTable(
+    def _open_tables(self) -> None:
+        self._tables = SinkTables(
             self._catalog,
-            name,
+            self._progress.table,
             self._topic,
             self._topic_id,
-            upsert=upsert,
+            upsert=self._upsert,
             prefix=self._prefix,
+            unwrap=self._row_options.unwrap,
             earlier_ids=self._earlier_ids,
         )
+        self._table = self._tables.main
 
     def _retrying(self, action: Callable[[], None], attempts: float) -> None:
         """Calls `action`, and repeats it with growing pauses after failures that may pass."""
@@ -243,7 +247,7 @@ class Sink(ConsumerRebalanceListener):
 
     def _step(self) -> None:
         """Commits if that is due, and then polls once."""
-        if self._must_rewind or self._bytes >= COMMIT_BYTES or time.monotonic() >= self._due_s:
+        if self._must_rewind or self._pending.is_full or time.monotonic() >= self._due_s:
             self._commit()
         if self._must_rewind:
             self._rewind()
@@ -252,8 +256,7 @@ class Sink(ConsumerRebalanceListener):
             if not self._must_rewind:
                 self._reached = {name.partition: self._source.position(name) for name in self._names(self._reached)}
                 if batch is not None:
-                    self._batches.append(batch)
-                    self._bytes += batch.nbytes
+                    self._pending.add(batch)
         except Exception as error:
             was_placed = not self._must_rewind
             self._must_rewind = True
@@ -296,10 +299,8 @@ class Sink(ConsumerRebalanceListener):
         """Commits what was read, checks that the table agrees with this sink, and does the upkeep."""
         if (topic_id := self._source.topic_id(self._topic)) != self._table.topic_id:
             self._follow_copy(topic_id)
-        if moved := {
-            partition: offset for partition, offset in self._reached.items() if offset != self._begun[partition]
-        }:
-            self._commit_batches(moved)
+        if self._reached != self._begun:
+            self._commit_pending()
         stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
         if any(stored.get(partition, 0) != offset for partition, offset in self._begun.items()):
             self._begun = {}
@@ -321,94 +322,71 @@ class Sink(ConsumerRebalanceListener):
         logger.info("Going on from the table's offsets, because a copy has replaced %s", self._topic)
 
         # It is not known which of the two topics each batch came from.
-        self._batches = []
-        self._bytes = 0
+        self._pending.clear()
         self._begun = {}
         self._reached = {}
         self._must_rewind = True
 
         self._topic_id = topic_id
         self._earlier_ids = earlier_ids
-        self._errors = None
-        self._table = self._table_named(self._progress.table, self._upsert)
+        self._open_tables()
 
-    def _commit_batches(self, moved: Mapping[int, int]) -> None:
-        """Offers the batches and the new offsets to the table. The batches are dropped even if the table refuses."""
-        record_count = sum(len(batch) for batch in self._batches)
+    def _commit_pending(self) -> None:
+        """Offers the records and the new offsets to the table. The records are dropped even if the table refuses."""
+        raw = self._pending.records()
+        reached = self._reached
         rows = None
-        bad_count = 0
-        if self._batches:
-            rows, bad_count = self._rows_of(pa.concat_batches(self._batches))
-        if self._table.commit(rows, self._begun, moved):
+        partitions = self._partitions()
+        if len(raw):
+            reader = self._row_maker.reader_for(raw, self._table)
+            raw, reached = self._pending.within_limit(raw, reader.decoder, self._begun, reached)
+            if self._upsert:
+                raw, reached = without_waiting(raw, reached, partitions, _now_ms(), self._has_read)
+            rows = self._row_maker.rows_of(raw, reader, self._table) if len(raw) else None
+
+        moved = {partition: offset for partition, offset in reached.items() if offset != self._begun[partition]}
+        if not moved:
+            self._stop.wait(_POLL_MS / 1000)  # all must wait
+        elif self._tables.commit(rows, self._begun, moved, partition_count=len(partitions)):
+            bad_count = 0 if rows is None else rows.bad_count
             self._progress.commits += 1
-            self._progress.records += record_count
+            self._progress.records += len(raw)
             self._progress.bad_records += bad_count
-            logger.info("Committed %d records%s", record_count, f", {bad_count} of them bad" if bad_count else "")
+            self._progress.lost_values += self._tables.take_lost_values()
+            logger.info("Committed %d records%s", len(raw), f", {bad_count} of them bad" if bad_count else "")
         else:
             logger.info("Another sink was faster; going on from the table's offsets")
             self._progress.refused_commits += 1
-        self._begun = self._reached
-        self._batches = []
-        self._bytes = 0
+
+        if reached != self._reached:  # the others are read again
+            self._must_rewind = True
+        self._begun = reached
+        self._reached = reached
+        self._pending.clear()
+
+    def _partitions(self) -> list[int]:
+        return [name.partition for name in partitions_of(self._source, [self._topic], [])]
+
+    def _has_read(self, partitions: Collection[int], time_ms: int, reached: Mapping[int, int]) -> bool:
+        """Returns True if no record up to this time comes after `reached`, or after the table's offset.
+
+        In the partitions of other sinks, records with exactly that time do not count, or two could wait for each other.
+        """
+        taken = {**self._table.offsets(), **reached}
+        names = self._names(partitions)
+        later = self._source.offsets_for_times({name: max(0, time_ms + (name.partition in reached)) for name in names})
+        needed = self._source.end_offsets(names) | {name: first.offset for name, first in later.items() if first}
+        return all(taken.get(name.partition, 0) >= offset for name, offset in needed.items())
 
     def _maintain(self) -> None:
         try:
-            self._table.maintain()
-            if self._errors is not None:
-                self._errors.maintain()
+            if self._tables.maintain() and self._upsert:
+                time_ms = _now_ms() - _DELETED_KEYS_KEPT_MS
+                if self._has_read(self._partitions(), time_ms, {}):
+                    self._tables.forget_deleted_keys(time_ms)
         except Exception as error:  # noqa: BLE001 - the records are more important
             self._progress.failures += 1
             logger.warning("The upkeep has failed, and is tried again later: %s: %s", type(error).__name__, error)
-
-    def _rows_of(self, raw: pa.RecordBatch) -> tuple[pa.Table, int]:
-        """Returns the rows for the table, and how many records are bad. For upserts, it stores those first."""
-        decoder = self._decoder.extended_for(raw) if self._decoder else self._first_decoder(raw)
-        decoded = decoder.decode(raw).rename_columns(self._columns_of(decoder))
-        rows = storable(decoded, raw["_value"], self._prefix)
-
-        error_column = f"{self._prefix}error"
-        problems = rows[error_column]  # a message for each bad row, and null for each good one
-        if _has_fields(decoder):  # otherwise it gets another chance
-            self._decoder = decoder
-        elif self._table.has_fields():
-            problems = pc.coalesce(problems, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
-        if self._upsert:
-            problems = pc.coalesce(problems, pc.if_else(raw["_key"].is_null(), "an upsert needs a key", None))
-        rows = rows.set_column(rows.column_names.index(error_column), error_column, problems)
-        bad_count = len(problems) - problems.null_count
-
-        if self._upsert:
-            if bad_count:
-                self._store_bad_records(raw, rows, is_bad=problems.is_valid())
-            rows = rows.append_column(f"{self._prefix}raw_key", raw["_key"])
-            rows = rows.filter(problems.is_null()).drop_columns(error_column)
-        return rows, bad_count
-
-    def _store_bad_records(self, raw: pa.RecordBatch, rows: pa.Table, is_bad: pa.ChunkedArray) -> None:
-        """Commits the bad records, undecoded and with their errors, to a table of their own."""
-        columns = {self._prefix + name.removeprefix("_"): raw[name] for name in raw.column_names}
-        columns |= {name: rows[name] for name in (f"{self._prefix}timestamp", f"{self._prefix}error")}
-        if self._errors is None:
-            self._errors = self._table_named(f"{self._progress.table}_errors", upsert=False)
-        self._errors.commit(pa.table(columns).filter(is_bad), {}, {})
-
-    def _first_decoder(self, sample: pa.RecordBatch) -> Decoder:
-        registry = self._connection.registry()
-        decoder = self._new_decoder(registry, sample=sample)
-        if not _has_fields(decoder) and self._table.has_fields():  # most of the sample is bad
-            looks_like_object = pc.match_substring_regex(sample["_value"], r"^\s*\{")
-            return self._new_decoder(registry, sample=sample.filter(looks_like_object))
-        return decoder
-
-    def _columns_of(self, decoder: Decoder) -> list[str]:
-        """Returns the table's names for the decoder's columns.
-
-        A field with the name of one of the sink's own columns gets a suffix, as in `_key_field`.
-        """
-        names = decoder.schema.names
-        own = {name: name.replace(_OWN, self._prefix) for name in names if name.startswith(_OWN)}
-        taken = {*own.values(), f"{self._prefix}raw_key", f"{self._prefix}timestamp_day"}
-        return [own.get(name, f"{name}_field" if name.replace(".", "_") in taken else name) for name in names]
 
     def _report(self, stored: Mapping[int, int]) -> None:
         """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
@@ -425,5 +403,5 @@ class Sink(ConsumerRebalanceListener):
         return [TopicPartition(self._topic, partition) for partition in partitions]
 
 
-def _has_fields(decoder: Decoder) -> bool:
-    return not decoder.schema.names[0].startswith(_OWN)
+def _now_ms() -> int:
+    return time.time_ns() // 10**6

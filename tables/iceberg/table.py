@@ -7,24 +7,26 @@ of them, because a rollback does not change properties.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
-import pyarrow.compute as pc
 from pyiceberg.catalog import Catalog
+from pyiceberg.conversions import from_bytes
 from pyiceberg.exceptions import NoSuchTableError
-from pyiceberg.io.pyarrow import schema_to_pyarrow
+from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PartitionField, PartitionSpec
 from pyiceberg.schema import Schema
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.transforms import DayTransform
 from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
 
+from ..raw import OWN
+from ..sources import source_of
 from . import SinkError
-from .change import Change, commit
-from .columns import fitted
+from .change import DAY_PARTITION, Change, commit
+from .columns import arrow_columns
 from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
 
 _OFFSET: Final = "klamm.offset."
@@ -35,6 +37,15 @@ _PROPERTIES: Final = {
     "write.metadata.previous-versions-max": "20",
     SNAPSHOTS_KEPT: "100",
 }
+_OWN_NAMES: Final = (*OWN, DAY_PARTITION, "upsert_key", "lsn", "has_new_key")
+
+
+class Staged(NamedTuple):
+    """The files that a commit adds."""
+
+    files: list[DataFile]
+    arrow_bytes: int
+    """The size of their rows in memory."""
 
 
 class SinkTable:
@@ -42,7 +53,10 @@ class SinkTable:
 
     :param earlier_ids: the topics whose offsets this one continues. The next commit takes their table over, and it then
         refuses their sinks, because those topics may have got other records at the same offsets.
+    :param unwrap: the argument of `sink`, which must not change
     """
+
+    mode = "append"
 
     def __init__(
         self,
@@ -51,20 +65,22 @@ class SinkTable:
         topic: str,
         topic_id: str,
         *,
-        upsert: bool,
         prefix: str = "_",
+        unwrap: bool = True,
         earlier_ids: Collection[str] = (),
     ):
-        self._name = name
+        self.name = name
         self.topic_id = topic_id
         self._earlier_ids = earlier_ids
-        self._upsert = upsert
-        self._prefix = prefix
+        self.prefix = prefix
+        self.own_names = frozenset(prefix + name for name in _OWN_NAMES)
+        """Those of the columns that are not for fields of the values."""
         self._settings = {
             "klamm.topic": topic,
             _TOPIC_ID: topic_id,
-            "klamm.mode": "upsert" if upsert else "append",
+            "klamm.mode": self.mode,
             "klamm.prefix": prefix,
+            "klamm.unwrap": str(unwrap).lower(),
         }
         self.iceberg = self._open(catalog)
         if self.iceberg.format_version != 2:
@@ -73,7 +89,7 @@ class SinkTable:
 
     def _open(self, catalog: Catalog) -> Any:
         with suppress(NoSuchTableError):
-            return catalog.load_table(self._name)
+            return catalog.load_table(self.name)
         timestamp = NestedField(3, self._column("timestamp"), TimestamptzType())
         schema = Schema(
             NestedField(1, self._column("partition"), IntegerType()),
@@ -81,15 +97,15 @@ class SinkTable:
             timestamp,
         )
         day = PartitionField(
-            source_id=timestamp.field_id, field_id=1000, transform=DayTransform(), name=self._column("timestamp_day")
+            source_id=timestamp.field_id, field_id=1000, transform=DayTransform(), name=self._column(DAY_PARTITION)
         )
-        partition_spec = PartitionSpec() if self._upsert else PartitionSpec(day)
+        partition_spec = PartitionSpec(day) if self.mode == "append" else PartitionSpec()
 
-        namespace = Catalog.namespace_from(self._name)
+        namespace = Catalog.namespace_from(self.name)
         if not catalog.namespace_exists(namespace):
             catalog.create_namespace_if_not_exists(namespace)
         return catalog.create_table_if_not_exists(
-            self._name, schema, partition_spec=partition_spec, properties=_PROPERTIES
+            self.name, schema, partition_spec=partition_spec, properties=_PROPERTIES
         )
 
     def offsets(self) -> dict[int, int]:
@@ -105,7 +121,7 @@ class SinkTable:
             stored = self.iceberg.metadata.properties.get(key, wanted)
             is_continued = key == _TOPIC_ID and stored in self._earlier_ids
             if stored != wanted and not is_continued:
-                problem = f"{self._name} has {key}={stored}, and this sink {wanted}; choose another table"
+                problem = f"{self.name} has {key}={stored}, and this sink {wanted}; choose another table"
                 if key == _TOPIC_ID:
                     problem = f"the topic was deleted and created again, or is in another cluster: {problem}"
                 raise SinkError(problem)
@@ -120,88 +136,103 @@ class SinkTable:
                 return {int(partition): offset for partition, offset in json.loads(snapshot.summary[OFFSETS]).items()}
             oldest = snapshot.sequence_number
         if any(snapshot.sequence_number > oldest and has_offsets(snapshot) for snapshot in metadata.snapshots):
-            raise SinkError(f"{self._name} was rolled back to a snapshot without offsets; choose one that a sink wrote")
+            raise SinkError(f"{self.name} was rolled back to a snapshot without offsets; choose one that a sink wrote")
         stored = {key: offset for key, offset in metadata.properties.items() if key.startswith(_OFFSET)}
         return {int(key.rpartition(".")[2]): int(offset) for key, offset in stored.items()}
 
-    def commit(self, rows: pa.Table | None, begun: Mapping[int, int], reached: Mapping[int, int]) -> bool:
+    def commit(
+        self,
+        rows: pa.Table | None,
+        begun: Mapping[int, int],
+        reached: Mapping[int, int],
+        properties: Mapping[str, str] | None = None,
+    ) -> bool:
         """Adds rows, and moves the offsets of the partitions in `reached` there. It can be repeated after any error.
 
         Returns False, and changes nothing, if another writer has moved one of these offsets away from `begun`.
-        For upserts, the rows need the column `_raw_key` without nulls, and those of a partition must be in order.
         """
-        changed_keys = None
-        if rows is not None and self._upsert:
-            keys = pa.table({"key": self._keys(rows), "row": pa.arange(0, len(rows))})
-            last = keys.group_by("key").aggregate([("row", "max")]).sort_by("row_max")
-            changed_keys = last["key"].combine_chunks()
-            rows = rows.take(last["row_max"])
-            rows = rows.filter(pc.invert(rows[self._column("deleted")])).drop_columns(self._column("deleted"))
-        written: dict[object, list[Any]] = {}
+        written: dict[object, list[DataFile]] = {}
+
+        def stage(change: Change, _: Mapping[int, int]) -> Staged:
+            placed = change.with_columns_for(rows)
+            # Another attempt can use the same files, unless their columns have got other ids.
+            metadata = change.table_metadata
+            layout = (metadata.schema().model_dump_json(), metadata.default_spec_id)
+            if layout not in written or any(file.spec_id not in metadata.specs() for file in written[layout]):
+                written[layout] = change.write(placed)
+            return Staged(written[layout], placed.nbytes)
+
+        return self._commit(stage if rows is not None and len(rows) else None, begun, reached, properties or {})
+
+    def _commit(
+        self,
+        stage: Callable[[Change, Mapping[int, int]], Staged] | None,
+        begun: Mapping[int, int],
+        reached: Mapping[int, int],
+        properties: Mapping[str, str],
+    ) -> bool:
+        """Commits the files that `stage` writes for the table as it is, and its offsets."""
 
         def prepare(change: Change) -> bool:
             before = self._offsets()
             if any(before.get(partition, 0) != begun.get(partition, 0) for partition in reached):
                 return False
             after = {**before, **reached}
-            files = []
-            size = {}
-            if rows is not None and len(rows):
-                placed = fitted(rows, schema_to_pyarrow(self.iceberg.schema()))
-                change.update_schema().union_by_name(placed.schema).commit()
-                # Another attempt can use the same files, unless their columns have got other ids.
-                layout = (change.table_metadata.schema().model_dump_json(), self.iceberg.metadata.default_spec_id)
-                files = written.get(layout) or change.write(placed)
-                written[layout] = files
-                size = {ARROW_BYTES: str(placed.nbytes)}
-            if changed_keys is not None and self._column("raw_key") in self.iceberg.schema().column_names:
-                self._remove(change, changed_keys, self._summary(before))
-            change.add(files, self._summary(after) | size)
-            self._stage_properties(change, after)
+            staged = Staged([], 0) if stage is None else stage(change, before)
+            change.snapshot(staged.files, (), self._summary(after) | {ARROW_BYTES: str(staged.arrow_bytes)})
+            self._stage_properties(change, after, properties)
             return True
 
         if commit(self.iceberg, prepare):
             return True
         return reached.items() <= self._offsets().items()  # an earlier attempt may have succeeded unnoticed
 
-    def _stage_properties(self, change: Change, offsets: Mapping[int, int]) -> None:
+    def _stage_properties(self, change: Change, offsets: Mapping[int, int], more: Mapping[str, str]) -> None:
         """Stages the offsets and settings as properties, and removes the offsets that a rollback has undone."""
         stored = {f"{_OFFSET}{self.topic_id}.{partition}": str(offset) for partition, offset in offsets.items()}
         if undone := [key for key in self.iceberg.properties if key.startswith(_OFFSET) and key not in stored]:
             change.remove_properties(*undone)
-        change.set_properties(stored | self._settings)
-
-    def _remove(self, change: Change, keys: pa.Array, summary: Mapping[str, str]) -> None:
-        """Rewrites the files with these keys. pyiceberg's `delete` is slow for many keys."""
-        columns = self._column("partition"), self._column("raw_key")
-        old = []
-        new = []
-        for task in change.files():
-            is_changed = pc.is_in(self._keys(change.read([task], *columns)), keys)
-            if pc.any(is_changed).as_py():
-                old.append(task)
-                new += change.write(change.read([task]).filter(pc.invert(is_changed)))
-        if old:
-            change.replace(old, new, summary, same_rows=False)
-
-    def _keys(self, rows: pa.Table) -> pa.ChunkedArray:
-        """Returns the partition and the key of each row, joined as bytes.
-
-        As for compaction, a key is its bytes within one partition. Records of two partitions have no order.
-        """
-        partitions = rows[self._column("partition")].cast(pa.string()).cast(pa.binary())
-        return pc.binary_join_element_wise(partitions, rows[self._column("raw_key")].cast(pa.binary()), b":")
+        change.set_properties(stored | self._settings | dict(more))
 
     def _column(self, name: str) -> str:
-        return self._prefix + name
+        return self.prefix + name
 
     def _summary(self, offsets: Mapping[int, int]) -> dict[str, str]:
         return {OFFSETS: json.dumps(offsets, separators=(",", ":"))}
 
-    def has_fields(self) -> bool:
-        """Returns True if the table has columns for the fields of values."""
-        return not all(name.startswith(self._prefix) for name in self.iceberg.schema().as_arrow().names)
+    @property
+    def properties(self) -> Mapping[str, str]:
+        """Those of the table as it was last loaded."""
+        return dict(self.iceberg.metadata.properties)
 
-    def maintain(self) -> None:
-        """Merges small files, expires snapshots and deletes unused files, after every 20 snapshots."""
-        self._upkeep.run_if_due()
+    def columns(self) -> pa.Schema:
+        """Returns the columns of the table as it was last loaded."""
+        return arrow_columns(self.iceberg.schema())
+
+    def value_columns(self, columns: pa.Schema | None = None) -> list[pa.Field]:
+        """Returns the columns that are for fields of the values, by default of the whole table."""
+        return [column for column in columns or self.columns() if source_of(column) not in self.own_names]
+
+    def maintain(self) -> bool:
+        """Merges small files, expires snapshots and deletes unused files, after every 20 snapshots.
+
+        Returns True if that was due.
+        """
+        return self._upkeep.run_if_due()
+
+    def remove_files_before(self, time_ms: int) -> None:
+        """Removes the files whose records are all older."""
+
+        def prepare(change: Change) -> bool:
+            column = self.iceberg.schema().find_field(self._column("timestamp"))
+            newest_times = {task.file: (task.file.upper_bounds or {}).get(column.field_id) for task in change.files()}
+            old_files = [
+                file
+                for file, newest in newest_times.items()
+                if newest is None or from_bytes(column.field_type, newest) < time_ms * 1000
+            ]
+            if old_files:
+                change.snapshot((), old_files, self._summary(self._offsets()))
+            return bool(old_files)
+
+        commit(self.iceberg, prepare)

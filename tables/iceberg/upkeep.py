@@ -1,4 +1,4 @@
-"""Keeps a table fast: merges small files, expires old snapshots, and deletes the files that are no longer used.
+"""Keeps a table fast: merges small files, applies position deletes, expires old snapshots, and deletes unused files.
 
 A file is deleted only if a sink of this table wrote it, which its name shows, and no snapshot uses it. Then it must
 either be from a snapshot whose expiry the catalog has confirmed, or so old that no commit can still be on its way.
@@ -33,6 +33,8 @@ _LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
 _SNAPSHOTS_BETWEEN: Final = 20
 _FILE_BYTES: Final = 256 << 20
 """The size in memory up to which files are merged."""
+_DELETED_SHARE_MAX: Final = 0.25
+"""A file is rewritten once this share of its rows is deleted."""
 _DAY_S: Final = 24 * 3600
 
 
@@ -58,10 +60,11 @@ class Upkeep:
         self._contents: dict[str, Any] = {}  # of manifest lists and manifests, which never change
         self._next_search_s = 0.0
 
-    def run_if_due(self) -> None:
+    def run_if_due(self) -> bool:
+        """Returns True if it was due."""
         table = self._table
         if table.metadata.last_sequence_number < int(table.properties.get(_LAST_UPKEEP, 0)) + _SNAPSHOTS_BETWEEN:
-            return
+            return False
         try:
             self._compact()
         finally:  # pyiceberg cannot read every file of other tools, but the snapshots must not pile up
@@ -69,30 +72,31 @@ class Upkeep:
         if self._may_delete() and time.time() > self._next_search_s:
             self._next_search_s = time.time() + _DAY_S
             self._delete_orphans()
+        return True
 
     def _compact(self) -> None:
+        """Merges small files, rewrites those with many deleted rows, and merges the deletes of the others."""
         reader = Change(self._table.refresh())
-        size = _bytes_in_memory(self._table)
-        by_partition = defaultdict(list)
-        for task in sorted(reader.files(), key=lambda task: task.file.record_count):
-            if size(task) < _FILE_BYTES // 2:
-                by_partition[task.file.spec_id, task.file.partition].append(task)
-        groups = []
-        for tasks in by_partition.values():
-            # A file waits until as many rows have arrived as it has, so that a row is rewritten only a few times.
-            while tasks and tasks[-1].file.record_count > sum(task.file.record_count for task in tasks[:-1]):
-                tasks.pop()
-            packer = ListPacker(target_weight=_FILE_BYTES, lookback=1, largest_bin_first=False)
-            groups += [group for group in packer.pack(tasks, size) if len(group) > 1]
-        old = [task for group in groups for task in group]
+        tasks = reader.files()
+        deleted_positions = reader.deleted_positions(tasks)
+        deleted_counts = {path: len(positions) for path, positions in deleted_positions.items()}
+        groups = _groups_to_rewrite(tasks, deleted_counts, _bytes_in_memory(self._table))
+        rewritten = [task for group in groups for task in group]
+        old = {task.file for task in rewritten}
         new = [file for group in groups for file in reader.write(reader.read(group))]
+
+        with_deletes = [task for task in tasks if task.delete_files]
+        if any(len(task.delete_files) > 1 or task.file in old for task in with_deletes):
+            remaining = [task for task in with_deletes if task.file not in old]
+            new += reader.write_deletes((task, deleted_positions[task.file.file_path]) for task in remaining)
+            old |= {file for task in with_deletes for file in task.delete_files}
 
         def prepare(change: Change) -> bool:
             same_columns = self._table.schema() == reader.table_metadata.schema()
-            same_spec = self._table.spec() == reader.table_metadata.spec()
-            if not (same_columns and same_spec and _states(old) <= _states(change.files())):
+            same_specs = self._table.specs() == reader.table_metadata.specs()
+            if not (same_columns and same_specs and _states(rewritten + with_deletes) <= _states(change.files())):
                 return False
-            change.replace(old, new, self._summary(), same_rows=True)
+            change.snapshot(new, old, self._summary(), same_rows=True)
             return True
 
         if old:
@@ -167,6 +171,30 @@ class Upkeep:
                 contents[path] = [entry.data_file.file_path for entry in manifest.fetch_manifest_entry(self._table.io)]
             paths.update((path, *contents[path]))
         return {_name(path): path for path in paths}
+
+
+def _groups_to_rewrite(
+    tasks: list[FileScanTask], deleted_counts: Mapping[str, int], size: Callable[[FileScanTask], int]
+) -> list[list[FileScanTask]]:
+    """Returns the files that each become one new file."""
+    by_partition = defaultdict(list)
+    for task in sorted(tasks, key=lambda task: task.file.record_count):
+        if size(task) < _FILE_BYTES // 2:
+            by_partition[task.file.spec_id, task.file.partition].append(task)
+    groups = []
+    for small in by_partition.values():
+        # A file waits until as many rows have arrived as it has, so that a row is rewritten only a few times.
+        while small and small[-1].file.record_count > sum(task.file.record_count for task in small[:-1]):
+            small.pop()
+        packer = ListPacker(target_weight=_FILE_BYTES, lookback=1, largest_bin_first=False)
+        groups += [group for group in packer.pack(small, size) if len(group) > 1]
+
+    merged_files = {task.file for group in groups for task in group}
+    for task in tasks:
+        deleted_count = deleted_counts[task.file.file_path]
+        if task.file not in merged_files and deleted_count >= _DELETED_SHARE_MAX * task.file.record_count:
+            groups.append([task])
+    return groups
 
 
 def has_offsets(snapshot: Any) -> bool:

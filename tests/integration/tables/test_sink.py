@@ -115,21 +115,24 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_a_field_with_the_name_of_a_column_does_not_stop_the_sink(topic: Topic, policy: str) -> None:
     topic.create(policy)
-    fields = {"_key": "mine", "_deleted": True, "_raw_key": 1, "_timestamp_day": 2}
+    fields = {"_key": "mine", "_deleted": True, "_upsert_key": 1, "_timestamp_day": 2}
     topic.send(fields, key=b"a")
     topic.sink()
     assert topic.read("_key", *(f"{name}_field" for name in fields)) == [(b"a", *fields.values())]
-    topic.send({".raw_key": 3, "_timestamp.day": 4, "klamm's own column key": 5}, key=b"b")
+    topic.send({".lsn": 3, "_timestamp.day": 4, "klamm's own column key": 5}, key=b"b")
     topic.sink()
-    assert topic.read("_raw_key_field", "_timestamp_day_field", "klamm's own column key")[1] == (3, 4, 5)
+    assert topic.read("_lsn_field", "_timestamp_day_field_int64", "klamm's own column key")[1] == (3, 4, 5)
 
 
 @pytest.mark.full
-def test_values_that_need_a_registry_get_a_warning(topic: Topic, caplog: pytest.LogCaptureFixture) -> None:
+def test_values_that_need_a_registry_are_stored_undecoded_only_on_request(topic: Topic) -> None:
     topic.create()
     topic.send(b"\0\0\0\0\1\2")
-    topic.sink(registry_url="")
-    assert "no registry is known" in caplog.text
+    with pytest.raises(SinkError, match="no registry is known"):
+        topic.sink(registry_url="")
+    assert topic.read("_offset") == []
+    topic.sink(registry_url="", raw=True)
+    assert topic.read("_value") == [(b"\0\0\0\0\1\2",)]
 
 
 @pytest.mark.full
@@ -251,7 +254,7 @@ def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) 
 def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
     def step_and_stop(self: Sink) -> None:
         step(self)
-        if self._batches:
+        if self._pending:
             stop.set()
 
     topic.create()
@@ -292,6 +295,18 @@ def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(t
     assert polars.read_parquet(file).select("kafka_offset", "n").rows() == [(0, 1)]
 
 
+@pytest.mark.full
+def test_the_command_takes_a_schema_and_columns(topic: Topic, tmp_path: Path) -> None:
+    topic.create()
+    topic.send(b"\x08\x07\x12\x03tea")
+    messages = "message Other {} message Order { int32 n = 1; string item = 2; }"
+    (tmp_path / "shop.proto").write_text(f'syntax = "proto3"; package shop; {messages}')
+    command = "klamm sink orders lake --schema shop.proto --message Order --columns item --exit-at-end"
+    run_shell(command, tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": topic.servers})
+    assert topic.read("item") == [("tea",)]
+    assert "n" not in topic.table().schema().column_names
+
+
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
@@ -299,6 +314,8 @@ def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(t
         (["orders"], "either a folder"),
         (["orders", "s3://lake"], "needs a catalog"),
         (["orders", "--catalog", "nowhere"], "nowhere"),
+        (["orders", "lake", "--schema", "missing.avsc"], "missing.avsc"),
+        (["orders", "lake", "--columns", "a,"], "columns"),
         (["orders", "lake", "--metrics", "x"], "host:port"),
         (["orders", "lake", "--prefix", "kafka.", "--exit-at-end"], "dot"),
         (["orders", "lake", "--timezone", "Atlantis", "--exit-at-end"], "Atlantis"),

@@ -5,8 +5,9 @@ from __future__ import annotations
 import datetime
 import os
 import shutil
+import sqlite3
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from klamm.tables.iceberg import SinkError, upkeep
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.columns import storable
 from klamm.tables.iceberg.table import SinkTable
+from klamm.tables.iceberg.tables import SinkTables
 from pyiceberg.exceptions import CommitStateUnknownException
 
 pytestmark = pytest.mark.full
@@ -33,7 +35,7 @@ class Lake:
         self.folder = folder
 
     def open(self, name: str = "orders", *, upsert: bool = False, topic_id: str = "id") -> SinkTable:
-        return SinkTable(FolderCatalog(self.folder), f"default.{name}", "orders", topic_id, upsert=upsert)
+        return SinkTables(FolderCatalog(self.folder), f"default.{name}", "orders", topic_id, upsert=upsert).main
 
     def read(self, *columns: str) -> list[tuple[Any, ...]]:
         return read_twice(self.folder / "orders", *(columns or ("_partition", "_offset")))
@@ -56,7 +58,7 @@ def rows(partition: int, start: int, count: int = 1, **fields: Any) -> pa.Table:
         **{name: pa.nulls(count, pa.binary()) for name in ("_key", "_headers")},
         "_deleted": [False] * count,
     }
-    return storable(pa.record_batch(own | fields), pa.array([b"bytes"] * count), "_")
+    return storable(pa.table(own | fields), pa.array([b"bytes"] * count), "_", pa.schema([]))
 
 
 def add(table: SinkTable, partition: int = 0, count: int = 1, **fields: Any) -> None:
@@ -171,22 +173,13 @@ def test_columns_are_added_and_widened_and_a_conflict_gets_a_second_one(lake: La
     expected = [
         (1, 0.5, Decimal("1.50"), None, "a", None, tags[0], 1, None, 0.5),
         (2**40, 0.1, None, Decimal("1.505"), None, b"\xff", tags[1], None, 1.5, 2.0),
-        (1, 0.5, *[None] * 8),
+        (1, 0.5, *[None] * 4, [], *[None] * 3),  # pyiceberg's bug 3833, which the page mentions
     ]
     columns = "n", "x", "price", "price_decimal", "code", "code_binary", "tags", "size", "size_double", "share"
     assert lake.read(*columns) == expected
     table.maintain()
     assert len(table.iceberg.scan().plan_files()) == 1
-    expected[2] = (1, 0.5, *[None] * 4, [], *[None] * 3)  # pyiceberg's bug 3833, which the page mentions
     assert lake.read(*columns) == expected
-
-
-def test_a_field_without_values_gets_no_second_column(lake: Lake) -> None:
-    add(table := lake.open(), n=[1], sizes=[[1]], place=[{"x": 1}])
-    columns, unknown = table.iceberg.schema(), pa.nulls(1, pa.string())  # as inferred from JSON's null and []
-    add(table, n=unknown, sizes=pa.array([[]], pa.list_(pa.string())), place=unknown)
-    assert table.iceberg.schema() == columns
-    assert lake.read("n", "sizes", "place") == [(1, [1], {"x": 1}), (None, [], None)]
 
 
 def test_a_map_with_wider_keys_gets_a_second_column(lake: Lake) -> None:
@@ -237,27 +230,24 @@ def test_every_type_has_a_column(lake: Lake) -> None:
     assert {name for name, value in zip(cases, second, strict=True) if value is not None} <= {"nested"}
 
 
-def test_upserts_keep_the_last_record_of_each_key(lake: Lake) -> None:
-    def change(table: SinkTable, partition: int, keys: str, values: list[int | None]) -> None:
-        deleted = [value is None for value in values]
-        add(
-            table,
-            partition,
-            len(keys),
-            _raw_key=[key.encode() for key in keys],
-            n=pa.array(values, pa.int64()),
-            _deleted=deleted,
-        )
-
-    table, other = lake.open(upsert=True), lake.open(upsert=True)
-    change(table, 0, "abca", [1, 2, 3, 4])
-    before_next_commit(table, lambda: change(other, 1, "ad", [5, 6]))
-    change(table, 0, "bcce", [None, None, 7, None])
-    assert not other.commit(rows(0, 0, _raw_key=[b"a"], n=[1]), {0: 0}, {0: 1})
+def test_rows_of_many_days_become_one_file(lake: Lake) -> None:
+    table = lake.open()
+    for _ in range(3):
+        add(table, count=500, _timestamp=pa.array(range(0, 500 * DAY_MS, DAY_MS), pa.timestamp("ms", "UTC")))
+    add(table)
+    assert len(lake.files("*.parquet")) == 4
     table.maintain()
-    assert lake.read("_raw_key", "n") == [(b"a", 4), (b"c", 7), (b"a", 5), (b"d", 6)]
-    change(table, 1, "ad", [None, None])
-    assert lake.read("_raw_key", "n") == [(b"a", 4), (b"c", 7)]
+    assert len(table.iceberg.scan().plan_files()) == 2
+    assert lake.read() == [(0, offset) for offset in range(1501)]
+    assert len(table.iceberg.scan("_timestamp < '1970-01-02T00:00:00+00:00'").to_arrow()) == 3
+
+
+def test_the_sink_goes_on_after_java_has_spelled_the_location_its_way(lake: Lake) -> None:
+    add(lake.open())
+    with closing(sqlite3.connect(lake.folder / "catalog.db")) as database, database:
+        database.execute("update iceberg_tables set metadata_location = replace(metadata_location, ':///', ':/')")
+    add(lake.open())
+    assert lake.read() == [(0, 0), (0, 1)]
 
 
 def test_upkeep_bounds_files_and_snapshots(lake: Lake) -> None:

@@ -17,7 +17,7 @@ from google.protobuf.descriptor_pb2 import EnumValueDescriptorProto
 from harness.registry_api import RegistryApi, record
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings, RegistryUnavailableError
 from klamm.schemas.wire_format import frame
-from klamm.tables import InvalidRecordError, InvalidSchemaError
+from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistryError
 from klamm.tables.decoding import Decoder
 from klamm.tables.raw import from_lists
 
@@ -30,7 +30,10 @@ OWN = ["_partition", "_offset", "_timestamp", "_key", "_headers", "_deleted", "_
 class Registry(RegistryClient):
     def __init__(self, api: RegistryApi) -> None:
         super().__init__(RegistrySettings(url="http://registry"))
-        self.api, self.is_down, self.requests = api, False, 0
+        self.api = api
+        self.is_down = False
+        self.requests = 0
+        self.refused = "no path"
 
     def __deepcopy__(self, _: object) -> Registry:
         return self
@@ -39,6 +42,8 @@ class Registry(RegistryClient):
         self.requests += 1
         if self.is_down:
             raise ConnectionRefusedError
+        if path.startswith(self.refused):
+            return 403, b'{"error_code": 40301, "message": "not allowed"}'
         response = self.api.send(f"{method} {path}")
         return response.status_code, response.content
 
@@ -69,7 +74,7 @@ def raw(*values: bytes | None, keys: Any = None, headers: Any = None) -> pa.Reco
 
 
 def rows(decoder: Decoder, batch: pa.RecordBatch, *names: str) -> list[tuple[Any, ...]]:
-    decoded = decoder.decode(batch)
+    decoded = decoder.decode(batch, "keep").rows
     decoded.validate(full=True)
     return [tuple(row.values()) for row in decoded.select(names).to_pylist()]
 
@@ -98,7 +103,7 @@ def test_a_bad_record_changes_no_other_row(registry: Registry) -> None:
     huge = good[:6] + b"\xfe\xff\xff\xff\xff\x7f"  # a length that the record cannot have
     bad = [good[:-1], good + b"\0", good[:-1] + b"\xff", huge, frame(99, good[5:]), b'{"id": 1}', b"", good[:3]]
     batch = raw(good, *(value for each in bad for value in (each, good)))
-    found = rows(Decoder("t", registry, on_error="keep", sample=batch), batch, "id", "note", "_value", "_error")
+    found = rows(Decoder("t", registry, sample=batch), batch, "id", "note", "_value", "_error")
     assert found[::2] == [(1, "ab", None, None)] * 9
     assert [(*row[:3], bool(row[3])) for row in found[1::2]] == [(None, None, each, True) for each in bad]
     with pytest.raises(InvalidRecordError, match="partition 7, offset 1:"):
@@ -107,9 +112,9 @@ def test_a_bad_record_changes_no_other_row(registry: Registry) -> None:
 
 def test_a_registry_that_does_not_answer_is_no_bad_record(registry: Registry) -> None:
     registry.add(V1)
-    decoder = Decoder("t", registry, on_error="keep")
+    decoder = Decoder("t", registry)
     registry.is_down = True
-    for fails in (lambda: decoder.decode(raw(frame(9, b""))), lambda: Decoder("t", registry)):
+    for fails in (lambda: decoder.decode(raw(frame(9, b"")), "keep"), lambda: Decoder("t", registry)):
         with pytest.raises(RegistryUnavailableError):
             fails()
 
@@ -117,12 +122,14 @@ def test_a_registry_that_does_not_answer_is_no_bad_record(registry: Registry) ->
 def test_no_value_changes_and_no_field_is_dropped(registry: Registry) -> None:
     values = [registry.avro(record(id="long"), {"id": number}) for number in (1, 2**53 + 1)]
     registry.add(record(id="double"))
-    decoder = Decoder("t", registry, on_error="keep")
+    decoder = Decoder("t", registry)
     batch = raw(*values, registry.avro(V1, {"id": 3}), registry.avro(V2, {"id": 4, "note": "x"}))
     assert rows(decoder, batch, "id") == [(1,), (None,), (3,), (None,)]
-    extended = decoder.extended_for(batch)
+    extended = Decoder("t", registry, sample=batch, earlier=decoder)
     assert rows(extended, batch, "id", "note")[2:] == [(3, None), (4, "x")]
-    assert extended.extended_for(batch) is extended
+    registry.requests = 0
+    assert Decoder("t", registry, sample=batch, earlier=extended).schema == extended.schema
+    assert registry.requests == 0
     assert "note" not in decoder.schema.names
 
 
@@ -130,7 +137,7 @@ def test_keys_are_decoded_if_they_have_a_subject(registry: Registry) -> None:
     value, other = registry.avro(V1, {"id": 1}), registry.avro('"string"', "k", "other-key")
     assert rows(Decoder("t", registry, sample=raw(value, keys=[other])), raw(value, keys=[other]), "_key") == [(other,)]
     batch = raw(value, value, None, value, keys=[registry.avro('"string"', "k", "t-key"), None, other, b"\xab"])
-    found = rows(Decoder("t", registry, on_error="keep"), batch, "_key", "id", "_value", "_error")
+    found = rows(Decoder("t", registry), batch, "_key", "id", "_value", "_error")
     assert [row[:3] for row in found] == [("k", 1, None), (None, 1, None), ("k", None, None), (None, None, value)]
     assert "0xab" in found[3][3]
 
@@ -140,11 +147,11 @@ def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> 
     old = registry.add(head + "message B { int32 old = 1; }", kind="PROTOBUF")
     new = registry.add(head + fillers + "message B { int64 new = 1; bool more = 2; }", kind="PROTOBUF")
     first, far = frame(old, b"\2\2\x08\5"), frame(new, b"\2\x8e\1\x08\6")
-    decoder = Decoder("t", registry, on_error="keep", sample=raw(first))
+    decoder = Decoder("t", registry, sample=raw(first))
     assert decoder.schema.names == ["new", "_unknown", "more", *OWN]
     batch = raw(far, frame(old, b"\x08\5"), first, frame(old, b""), frame(old, b"\0\x0a\1z"), frame(old, b"\2\x7e"))
     assert [row[0] for row in rows(decoder, batch, "new")] == [6, None, 5, None, None, None]
-    assert rows(decoder.extended_for(batch), batch, "new", "a")[4] == (None, "z")
+    assert rows(Decoder("t", registry, sample=batch), batch, "new", "a")[4] == (None, "z")
 
 
 def test_unknown_protobuf_fields_of_all_versions_share_one_column(registry: Registry) -> None:
@@ -170,7 +177,7 @@ def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> No
     with pytest.raises(InvalidRecordError, match="timezone="):
         Decoder("t", registry).decode(raw(good))
     batch = raw(*[good] * 8, frame(schema_id, b'{"at": ["2030-10-27T02:30:00"]}'))  # that hour occurs twice
-    found = rows(Decoder("t", registry, timezone="Europe/Vienna", on_error="keep"), batch, "at")
+    found = rows(Decoder("t", registry, timezone="Europe/Vienna"), batch, "at")
     assert found == [([datetime(2030, 1, 1, 12, tzinfo=UTC)] * 2,)] * 8 + [(None,)]
     with pytest.raises(ValueError, match="Atlantis"):
         Decoder("t", registry, timezone="Atlantis")
@@ -189,8 +196,7 @@ def test_bytes_stay_bytes_without_a_request_for_each(registry: Registry) -> None
     batch = raw(frame(registry.add(V1, "other"), b"\2"), b"\xff", b"text", b"[1]", None)
     decoder = Decoder("t", registry, sample=batch)
     registry.requests = 0
-    assert decoder.extended_for(batch) is decoder
-    assert (decoder.schema.names, decoder.decode(batch)["_value"], registry.requests) == (OWN, batch["_value"], 0)
+    assert (decoder.schema.names, decoder.decode(batch).rows["_value"], registry.requests) == (OWN, batch["_value"], 0)
 
 
 @pytest.mark.parametrize(
@@ -208,12 +214,44 @@ def test_values_without_an_id(schema: Any, value: bytes) -> None:
     assert rows(pickle.loads(pickle.dumps(decoder)), raw(value), "number", "name") == [(0, "abcde")]  # noqa: S301
 
 
-def test_inferred_columns_grow_and_none_is_lost() -> None:
-    decoder = Decoder("t", None, on_error="keep").extended_for(raw(b'{"a": 1}'))
-    assert decoder.extended_for(raw(b"{}", None)) is decoder
+def test_a_record_that_the_sample_has_no_columns_for_is_bad() -> None:
+    decoder = Decoder("t", None, sample=raw(b'{"a": 1}'))
     batch = raw(b'{"b": {"c": true}}', b"junk", b'{"a": 1.5}')
-    assert rows(decoder, batch, "_value") == [(each,) for each in batch["_value"].to_pylist()]
-    assert rows(decoder.extended_for(batch), batch, "a", "b") == [(None, {"c": True}), (None, None), (1.5, None)]
+    assert rows(decoder, batch, "_value") == [(value,) for value in batch["_value"].to_pylist()]
+    with pytest.raises(InvalidRecordError, match=r"\$\.b.*sample_size"):
+        decoder.decode(batch)
+
+
+def test_a_schema_of_another_topic_adds_no_columns(registry: Registry) -> None:
+    batch = raw(registry.avro(V1, {"id": 1}), registry.avro(record(salary="int"), {"salary": 2}, "salaries-value"))
+    decoder = Decoder("t", registry, sample=batch)
+    assert decoder.schema.names == ["id", *OWN]
+    assert [error is None for (error,) in rows(decoder, batch, "_error")] == [True, False]
+
+
+def test_only_a_refusal_of_the_topics_own_subject_stops_the_decoder(registry: Registry) -> None:
+    batch = raw(registry.avro(V1, {"id": 1}), registry.avro(V2, {"id": 2, "note": ""}, "salaries-value"))
+    registry.refused = "/schemas/ids/2"
+    assert rows(Decoder("t", registry, sample=batch), batch, "id") == [(1,), (None,)]
+    registry.refused = "/subjects/t-value"
+    with pytest.raises(RegistryError):
+        Decoder("t", registry, sample=batch)
+
+
+def test_json_null_is_no_value_unless_the_topic_has_other_bytes() -> None:
+    batch = raw(b'{"a": 1}', b"null", b'{"schema":null,"payload":null}', None)
+    assert rows(Decoder("t", None, sample=batch), batch, "_deleted", "_error") == [(False, None), *[(True, None)] * 3]
+    batch = raw(b"yes", b"no", b"null")
+    assert rows(Decoder("t", None, sample=batch), batch, "_deleted") == [(False,)] * 3
+
+
+def test_a_short_record_cannot_ask_for_a_huge_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.tables.decoding.CELLS_MAX", 2000)
+    wide = json.dumps({"items": [{f"n{number}": 1 for number in range(100)}]}).encode()
+    batch = raw(*[wide] * 20, json.dumps({"items": [{}] * 50}).encode())
+    decoder = Decoder("t", None, sample=batch)
+    assert decoder.count_within_limit(batch) < 20
+    assert [error is None for (error,) in rows(decoder, batch, "_error")] == [True] * 20 + [False]
 
 
 def test_a_field_with_the_name_of_a_column_needs_another_prefix() -> None:

@@ -23,16 +23,27 @@ def test_a_transaction_has_each_name(tmp_path: Path) -> None:
     transaction = FolderCatalog(tmp_path).create_table("default.t", pa.schema({"n": pa.int64()})).transaction()
     assert transaction._updates == ()
     assert transaction._requirements == ()
-    transaction._append_snapshot_producer({}).commit()
+    assert transaction._table.io
+    transaction.update_snapshot().merge_append().commit()
     assert transaction._updates
     assert transaction._requirements
-    assert parameters(transaction.update_snapshot().overwrite()._summary) == ["snapshot_properties"]
+
+
+def test_a_snapshot_producer_has_each_name() -> None:
+    from pyiceberg.manifest import ManifestWriterV2
+    from pyiceberg.table.update.snapshot import _MergeAppendFiles
+
+    assert parameters(_MergeAppendFiles._manifests) == parameters(_MergeAppendFiles._existing_manifests) == ["self"]
+    assert parameters(_MergeAppendFiles._process_manifests) == ["self", "manifests"]
+    assert parameters(_MergeAppendFiles._summary) == ["self", "snapshot_properties"]
+    assert isinstance(ManifestWriterV2._meta, property)
 
 
 def test_functions_take_the_arguments_that_klamm_passes() -> None:
     from pyiceberg.catalog import MetastoreCatalog
-    from pyiceberg.io.pyarrow import _dataframe_to_data_files
+    from pyiceberg.io.pyarrow import _dataframe_to_data_files, _read_all_delete_files
 
+    assert parameters(_read_all_delete_files) == ["io", "tasks"]
     assert parameters(_dataframe_to_data_files)[:4] == ["table_metadata", "df", "io", "write_uuid"]
     assert parameters(MetastoreCatalog._delete_old_metadata) == ["io", "base", "metadata"]
 

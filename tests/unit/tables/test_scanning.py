@@ -108,6 +108,17 @@ def test_the_parts_of_a_split_are_even_and_have_each_row_once(source: Source, la
     assert places(*parts) == places(whole) == places(*parts[0].split(2), *parts[1:])
 
 
+def test_columns_are_those_that_were_named(source: Source) -> None:
+    source.logs = {TopicPartition("t", 0): [(b"k", b'{"a": 1, "b": 2}'), (b"k", b'{"a": "x"}'), (None, b'{"c": 1}')]}
+    chosen = pa.table(scan("t", columns=["_offset", "a"]))
+    assert chosen.to_pydict() == {"_offset": [0, 1, 2], "a": [1, None, None], "a_string": [None, "x", None]}
+    assert scan("t", columns=["b"], on_error="keep").schema.names == ["b", "_error", "_value"]
+    assert pa.table(scan("t", columns=["c"], latest=True)).to_pydict() == {"c": [None, 1]}
+    for wrong in (["d"], [], "a"):
+        with pytest.raises(ValueError, match="columns"):
+            scan("t", columns=wrong)
+
+
 def test_the_sample_has_both_ends_and_looks_behind_markers(source: Source) -> None:
     source.logs = {TopicPartition("t", 0): [*[None] * 5, (None, b'{"a": 1}'), *[None] * 20, (None, b'{"b": 1}'), None]}
     assert scan("t", sample_size=2).schema.names[:2] == ["a", "b"]

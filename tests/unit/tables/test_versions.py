@@ -37,7 +37,7 @@ def united(*versions: tuple[list[Any], Any], message: str = "") -> tuple[pa.Data
         (INT, pa.float32(), pa.float64()),
         (pa.uint32(), INT, LONG),
         (pa.decimal128(5, 2), pa.decimal128(4, 3), pa.decimal128(6, 3)),
-        (pa.decimal128(38, 0), pa.decimal128(38, 2), pa.decimal256(40, 2)),
+        (pa.decimal128(38, 0), pa.decimal128(38, 2), None),
         (pa.timestamp("ms", "UTC"), pa.timestamp("us", "UTC"), pa.timestamp("us", "UTC")),
         (pa.time32("ms"), pa.time64("us"), pa.time64("us")),
         (pa.list_(INT), pa.list_(LONG), pa.list_(LONG)),

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.schemas.schema import Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from klamm.tables.formats.json import JsonColumns, columns, columns_of_type, infer, schema_for
+from klamm.tables.formats.json import JsonColumns, columns, columns_of_type, schema_for
 
 INTEGER, NUMBER, STRING = {"type": "integer"}, {"type": "number"}, {"type": "string"}
 TIME = STRING | {"format": "date-time"}
@@ -100,7 +100,7 @@ def test_properties_that_an_open_schema_does_not_name_are_kept() -> None:
     codec = of({"properties": {"a": {"type": "array", "items": {"type": "object", "properties": {"b": INTEGER}}}}})
     plain, more = decode(codec, b'{"a":[]}', b'{"a":[{},{"b":1,"c":2}],"d":null}')
     assert plain == {"a": [], "_extra": None}
-    assert more == {"a": [{"b": None}, {"b": 1}], "_extra": '{"d":null,"a":{"1":{"c":2}}}'}
+    assert more == {"a": [{"b": None}, {"b": 1}], "_extra": '{"a":{"1":{"c":2}},"d":null}'}
     assert codec.encode(pa.array([plain], codec.type)) == [b'{"a":[]}']
     with pytest.raises(InvalidRecordError, match="_extra"):
         codec.encode(pa.array([more], codec.type))
@@ -110,25 +110,6 @@ def test_properties_that_an_open_schema_does_not_name_are_kept() -> None:
 def test_references_that_multiply_give_few_columns() -> None:
     levels = {f"l{n}": closed(**{name: {"$ref": f"#/$defs/l{n + 1}"} for name in "abcde"}) for n in range(15)}
     assert len(str(of({"$ref": "#/$defs/l0", "$defs": levels | {"l15": INTEGER}}).type)) < 100_000
-
-
-def test_inference() -> None:
-    first = b'{"i":1,"n":1,"day":"2026-01-01","mixed":1,"unknown":null,"o":{"l":[]}}'
-    second = b'{"n":0.5,"mixed":"x","o":{"l":[true]},"huge":%d}' % 2**70
-    found = infer(pa.array([first, b"{", None, second, b"[]"]))
-    rows = decode(columns_of_type(found), first, second, b'{"unknown":[1]}')
-    assert rows[0] == json.loads(first) | {"mixed": "1", "huge": None}
-    assert (rows[1]["n"], rows[1]["mixed"], rows[1]["huge"], rows[2]["unknown"]) == (0.5, '"x"', str(2**70), "[1]")
-    with pytest.raises(InvalidRecordError, match="later"):
-        decode(columns_of_type(found), b'{"later":1}')
-    for sample in ([], [b"{}"], [b"1"], [b'{"a":1}', b"text", b"\xff"]):
-        assert infer(pa.array(sample, pa.binary())) is None
-
-
-@pytest.mark.parametrize("name", [b"\\u0000", b"\\ud800"])
-def test_a_name_that_arrow_cannot_hold_does_not_prevent_inference(name: bytes) -> None:
-    found = infer(pa.array([b'{"a":1}', b'{"%s":1}' % name, b'{"b":{"%s":1}}' % name]))
-    assert found == pa.struct({"a": pa.int64(), "b": pa.string()})
 
 
 def test_a_given_type_is_kept() -> None:

@@ -1,0 +1,75 @@
+"""Gives each key an id: bytes that are equal for equal keys, whatever their schema's id and the width of their types.
+
+Tables store these ids, so their form must not change.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...schemas.schema import InvalidRecordError
+from ..contents import Contents
+from ..formats.casts import family, lists_of
+from ..formats.json_values import dump, parse
+from ..versions import Column
+
+
+def key_ids(contents: Contents, keys: pa.StructArray | None, undecoded: pa.BinaryArray) -> pa.BinaryArray:
+    """Returns the id of each key, or null for a record without one. A key that was not decoded is its own id."""
+    return undecoded if keys is None else pc.coalesce(_ids(keys, contents.union), undecoded)
+
+
+def id_in_header(contents: Contents, header: bytes) -> bytes | None:
+    """Returns the id of the key that Debezium has put into a header as JSON, or None if it is not understood."""
+    try:
+        key: Any = parse(header)
+    except InvalidRecordError:
+        return None
+    if isinstance(key, dict) and key.keys() == {"schema", "payload"}:
+        key = key["payload"]
+    if not contents.type.num_fields:
+        return dump(key).encode()
+    for field in contents.type:
+        with suppress(pa.ArrowException, ArithmeticError, TypeError, ValueError):
+            return bytes(_ids(pa.array([{field.name: key}], contents.type), contents.union)[0].as_py())
+    return None
+
+
+def _ids(values: pa.Array, column: Column) -> pa.BinaryArray:
+    if pa.types.is_struct(values.type):
+        # A field that is null, or that a version lacks, is left out.
+        fields = sorted(zip(column.children, values.flatten(), strict=True), key=lambda pair: pair[0].first_name)
+        members = [_join(child.first_name.encode(), _framed(_ids(array, child))) for child, array in fields]
+        empty = pc.if_else(values.is_valid(), b"", None)
+        return _join(empty, *(member.fill_null(b"") for member in members))
+    if pa.types.is_nested(values.type):
+        lists = lists_of(values, "the key", is_map=pa.types.is_map(values.type))
+        arrays = lists.values.flatten() if pa.types.is_map(values.type) else [lists.values]
+        pairs = zip(column.children, arrays, strict=True)
+        items = _join(*(_framed(_ids(array, child)).fill_null(b"-") for child, array in pairs))
+        return pc.binary_join(pa.ListArray.from_arrays(lists.offsets, items, mask=lists.is_null()), b"")
+    return _scalar_ids(values)
+
+
+def _scalar_ids(values: pa.Array) -> pa.BinaryArray:
+    if family(values.type) in ("binary", "string"):
+        return values.cast(pa.binary())
+    texts = values.cast(pa.string())
+    if pa.types.is_decimal(values.type):
+        texts = pa.array([None if number is None else f"{number:f}" for number in values.to_pylist()], pa.string())
+    if pa.types.is_decimal(values.type) or pa.types.is_temporal(values.type):  # their types choose the number of digits
+        texts = pc.replace_substring_regex(texts, r"\.0*(Z?)$|(\.\d*[1-9])0*(Z?)$", r"\1\2\3")
+    return texts.cast(pa.binary())
+
+
+def _framed(ids: pa.BinaryArray) -> pa.BinaryArray:
+    """Puts the length in front, so that ids can be joined."""
+    return _join(b":", pc.binary_length(ids).cast(pa.string()).cast(pa.binary()), b":", ids)
+
+
+def _join(*pieces: Any) -> pa.BinaryArray:
+    return pc.binary_join_element_wise(*pieces, b"")

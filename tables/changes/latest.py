@@ -1,0 +1,121 @@
+"""The rows that a table has after a range of changes, for `scan(latest=True)`."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..decoding import OnError
+from .facts import FACTS, last_in_each_partition, surviving
+from .placeholders import LOST_ADVICE, filled
+from .reader import ChangeReader
+
+Records = Callable[[], Iterator[pa.RecordBatch]]
+"""Reads undecoded records, again at each call."""
+
+
+class Latest:
+    """Finds the last record of each key. It holds all keys, and the rows that have placeholders with their past.
+
+    :param read_all: reads the whole range. It is called a second time if a last record has a placeholder.
+    """
+
+    def __init__(self, reader: ChangeReader, read_all: Records) -> None:
+        self._reader = reader
+        self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
+        facts = self._last_facts(read_all)
+        last = facts.take(surviving(facts))
+        offset_lists = last.group_by("partition").aggregate([("offset", "list")])
+        self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
+        unfilled = last.filter(last["has_placeholder"])
+        self._filled_keys = unfilled["key"].combine_chunks()
+        self._filled_rows = self._fill(read_all, unfilled) if len(unfilled) else None
+
+    def _last_facts(self, read_all: Records) -> pa.Table:
+        """Returns the facts of the truncates, and of each key's last record in each partition."""
+        kept = FACTS.append(pa.field("has_placeholder", pa.bool_())).empty_table()
+        rows_max = 0
+        for raw in read_all():
+            rows, facts = self._reader.read(raw)
+            has_placeholder = pa.repeat(False, len(rows))
+            for mask in self._reader.placeholders_in(rows).values():
+                has_placeholder = pc.or_(has_placeholder, mask)
+            for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():
+                self._old_keys[move["key"]].add(move["old_key"])
+
+            kept = pa.concat_tables([kept, facts.append_column("has_placeholder", has_placeholder)])
+            if len(kept) > rows_max:
+                kept = pa.concat_tables([kept.filter(kept["is_truncate"]), kept.take(last_in_each_partition(kept))])
+                rows_max = 2 * len(kept)
+        return kept
+
+    def _fill(self, read_all: Records, unfilled: pa.Table) -> pa.Table:
+        """Returns the rows for these facts, with the values that their placeholders stand for."""
+        keys = pa.array(self._with_old_keys(unfilled["key"].to_pylist()), pa.large_binary())
+        row_tables = []
+        fact_tables = []
+        for raw in read_all():
+            rows, facts = self._reader.read(raw)
+            is_needed = pc.and_(pc.is_in(facts["key"], keys), rows[f"{self._reader.decoder.prefix}error"].is_null())
+            row_tables.append(rows.filter(is_needed))
+            fact_tables.append(facts.filter(is_needed))
+        rows = pa.concat_tables(row_tables)
+        facts = pa.concat_tables(fact_tables)
+
+        has_new_key = facts["has_new_key"].combine_chunks()
+        missing = {name: pc.or_(mask, has_new_key) for name, mask in self._reader.placeholders_in(rows).items()}
+        rows, lost_counts = filled(rows, facts, missing)
+        wanted = pc.index_in(_places(unfilled), _places(facts))
+        if lost_count := pc.sum(lost_counts.take(wanted)).as_py():
+            logging.getLogger(__name__).warning(LOST_ADVICE, lost_count, self._reader.decoder.topic)
+        return rows.take(wanted).combine_chunks()
+
+    def _with_old_keys(self, keys: list[bytes]) -> list[bytes]:
+        """Returns the keys, and all that their rows have had before."""
+        known = set(keys)
+        while keys:
+            old_keys = self._old_keys.get(keys.pop(), set()) - known
+            known |= old_keys
+            keys += old_keys
+        return list(known)
+
+    def rows_in(self, raw: pa.RecordBatch, on_error: OnError) -> pa.Table:
+        """Returns the rows of those records that are the last of their key. A record without a key replaces no other.
+
+        :raises InvalidRecordError: one of them is bad, and `on_error` is "raise"
+        """
+        raw = raw.filter(pc.or_(self._is_last(raw), raw["_key"].is_null()))
+        rows, facts = self._reader.read(raw)
+        problems = rows[f"{self._reader.decoder.prefix}error"]
+        if on_error == "raise" and problems.null_count < len(problems):
+            bad_row = pc.index(problems.is_valid(), True).as_py()
+            raise self._reader.decoder.error_at(raw, bad_row, problems[bad_row].as_py())
+        if self._filled_rows is not None:
+            rows = self._with_filled(rows, facts, self._filled_rows)
+        return rows.filter(pc.invert(pc.or_(facts["is_delete"], facts["is_truncate"])))
+
+    def _is_last(self, raw: pa.RecordBatch) -> pa.Array:
+        is_last = pa.repeat(False, len(raw))
+        for partition in pc.unique(raw["_partition"]).to_pylist():
+            in_partition = pc.equal(raw["_partition"], partition)
+            low, high = pc.min_max(raw["_offset"].filter(in_partition)).values()
+            offsets = self._offsets.get(partition, pa.arange(0, 0))
+            offsets_in_batch = offsets.filter(pc.and_(pc.greater_equal(offsets, low), pc.less_equal(offsets, high)))
+            is_last = pc.or_(is_last, pc.and_(in_partition, pc.is_in(raw["_offset"], offsets_in_batch)))
+        return is_last
+
+    def _with_filled(self, rows: pa.Table, facts: pa.Table, filled_rows: pa.Table) -> pa.Table:
+        indexes = pc.index_in(facts["key"], self._filled_keys)
+        row_numbers = pa.arange(0, len(rows))
+        chosen = pc.if_else(indexes.is_valid(), pc.add(row_numbers, len(rows)), row_numbers)
+        return pa.concat_tables([rows, filled_rows.take(indexes)]).take(chosen)
+
+
+def _places(facts: pa.Table) -> pa.Array:
+    """Returns the partition and the offset of each row as one value."""
+    texts = (facts[name].cast(pa.string()) for name in ("partition", "offset"))
+    return pc.binary_join_element_wise(*texts, ":").combine_chunks()

@@ -1,0 +1,76 @@
+"""The records that a sink has read and not yet committed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..decoding import CELLS_MAX, Decoder
+from ..raw import RAW
+
+COMMIT_BYTES: Final = 32 << 20
+"""A commit needs about ten times as much memory as its records."""
+
+
+class Part(NamedTuple):
+    """The first records of each partition."""
+
+    raw: pa.RecordBatch
+    reached: dict[int, int]
+    """The offsets after them."""
+
+
+class Pending:
+    """Collects batches until they are enough for a commit."""
+
+    def __init__(self) -> None:
+        self._batches: list[pa.RecordBatch] = []
+        self._row_width = 1
+
+    def __len__(self) -> int:
+        return sum(map(len, self._batches))
+
+    @property
+    def is_full(self) -> bool:
+        size_bytes = sum(batch.nbytes for batch in self._batches)
+        return size_bytes >= COMMIT_BYTES or len(self) * self._row_width >= CELLS_MAX
+
+    def add(self, batch: pa.RecordBatch) -> None:
+        self._batches.append(batch)
+
+    def clear(self) -> None:
+        self._batches = []
+
+    def records(self) -> pa.RecordBatch:
+        """Returns all records as one batch."""
+        self._batches = [pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *self._batches])]
+        return self._batches[0]
+
+    def within_limit(
+        self, raw: pa.RecordBatch, decoder: Decoder, begun: Mapping[int, int], reached: dict[int, int]
+    ) -> Part:
+        """Returns as many records as can be decoded at once, taken evenly from the partitions."""
+        self._row_width = decoder.width
+        if decoder.count_within_limit(raw) == len(raw):
+            return Part(raw, reached)
+        mixed = raw.take(pc.sort_indices(pc.subtract(raw["_offset"], _offset_for_each(raw, begun))))
+        rest = mixed[decoder.count_within_limit(mixed) :]
+        return cut_at(raw, reached, rest["_partition"], rest["_offset"])
+
+
+def cut_at(raw: pa.RecordBatch, reached: dict[int, int], partitions: pa.Array, offsets: pa.Array) -> Part:
+    """Returns the records of each partition before the first of the given ones."""
+    if not len(offsets):
+        return Part(raw, reached)
+    firsts = pa.table({"partition": partitions, "offset": offsets}).group_by("partition").aggregate([("offset", "min")])
+    ends = reached | {first["partition"]: first["offset_min"] for first in firsts.to_pylist()}
+    return Part(raw.filter(pc.less(raw["_offset"], _offset_for_each(raw, ends))), ends)
+
+
+def _offset_for_each(raw: pa.RecordBatch, offsets: Mapping[int, int]) -> pa.Array:
+    """Returns the offset of each record's partition."""
+    indexes = pc.index_in(raw["_partition"], pa.array(offsets.keys(), pa.int32()))
+    return pa.array(offsets.values(), pa.int64()).take(indexes)

@@ -1,0 +1,253 @@
+"""Turns the records of one commit into rows for the table.
+
+The table is the sink's only memory of what earlier records were like. So a restart changes nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...schemas.registry_client import RegistryClient
+from ..changes.reader import NO_KEY, ChangeReader, are_envelopes
+from ..decoding import Decoder, KnownColumns, seem_to_name_schemas
+from ..formats.json_types import EXTRA
+from ..selection import columns_named
+from ..sources import source_of, with_source
+from . import SinkError
+from .columns import lacks_required, storable
+from .table import SinkTable
+from .upsert import UpsertTable
+
+logger = logging.getLogger(__name__)
+
+_NEEDS_REGISTRY: Final = "klamm.needs-registry"
+_HAS_ENVELOPES: Final = "klamm.envelopes"
+_OWN: Final = os.urandom(16).hex()
+"""The decoder's prefix. With a known one, a single record with a field such as `_key` would stop the sink for good."""
+_SUFFIX: Final = "_field"
+"""For a field with the name of one of the sink's own columns."""
+_PROBE_RECORDS: Final = 1000
+_NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
+_LACKS_REQUIRED: Final = "the record has no value for a column that the table requires"
+_REGISTRY_ADVICE: Final = (
+    "name the topic's registry with --registry-url (registry_url=), or keep the values as bytes with --raw (raw=True)"
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RowOptions:
+    """The arguments of `sink` that decide about columns."""
+
+    schema: Any
+    columns: list[str] | None
+    raw: bool
+    unwrap: bool
+    timezone: str | None
+
+
+class Rows(NamedTuple):
+    """What the records of a commit have become."""
+
+    rows: pa.Table
+    """For the table."""
+    facts: pa.Table | None
+    """Those of `rows`, for an upsert."""
+    rejected: pa.Table
+    """The records that the table cannot have a row for, undecoded and with their errors."""
+    bad_count: int
+    properties: dict[str, str]
+    """What the table must remember about its records."""
+
+
+class RowMaker:
+    """Makes the rows of one sink.
+
+    :raises ValueError: an option is not valid
+    """
+
+    def __init__(self, topic: str, registry: RegistryClient | None, options: RowOptions) -> None:
+        self._topic = topic
+        self._registry = None if options.raw else registry
+        self._options = options
+        self._decoder: Decoder | None = None
+        self._warned_names: set[str] = set()
+        Decoder(topic, None, schema=options.schema, timezone=options.timezone, prefix=_OWN)
+
+    def check_registry(self, table: SinkTable) -> None:
+        """Raises a `SinkError` if the table's records have needed a registry, and this sink has none."""
+        if table.properties.get(_NEEDS_REGISTRY) == "true" and self._registry is None and self._expects_ids:
+            raise SinkError(f"the records of {table.name} name schemas, but no registry is known; {_REGISTRY_ADVICE}")
+
+    @property
+    def _expects_ids(self) -> bool:
+        return not self._options.raw and self._options.schema is None
+
+    def reader_for(self, raw: pa.RecordBatch, table: SinkTable) -> ChangeReader:
+        """Returns a reader with the table's columns, and those that these records add.
+
+        :raises SinkError: the records seem to need a registry that the sink does not have
+        """
+        has_envelopes = isinstance(table, UpsertTable) and self._has_envelopes(raw, table)
+        known = _known_columns(table, is_unwrapped=has_envelopes and self._options.unwrap)
+        decoder = self._new_decoder(raw, known)
+        is_first = _NEEDS_REGISTRY not in table.properties
+        if is_first and self._expects_ids and not decoder.value.type.num_fields and seem_to_name_schemas(raw):
+            lack = "no registry is known" if self._registry is None else "the registry does not have them"
+            raise SinkError(f"the values of {self._topic} seem to name schemas, but {lack}; {_REGISTRY_ADVICE}")
+
+        reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=self._options.unwrap)
+        if self._options.columns is not None:
+            reader.select(self._options.columns)
+        return reader
+
+    def _has_envelopes(self, raw: pa.RecordBatch, table: SinkTable) -> bool:
+        if _HAS_ENVELOPES in table.properties and not self._options.raw:
+            return table.properties[_HAS_ENVELOPES] == "true"
+        sample = raw.filter(raw["_value"].is_valid())[:_PROBE_RECORDS]
+        return are_envelopes(self._new_decoder(sample, known=None), sample)
+
+    def _new_decoder(self, sample: pa.RecordBatch, known: KnownColumns | None) -> Decoder:
+        self._decoder = Decoder(
+            self._topic,
+            self._registry,
+            schema=self._options.schema,
+            prefix=_OWN,
+            timezone=self._options.timezone,
+            sample=None if self._options.raw else sample,
+            known=known,
+            earlier=self._decoder,
+        )
+        return self._decoder
+
+    def rows_of(self, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> Rows:
+        """Decodes the records. An upsert's table may get wider columns for them.
+
+        :raises SinkError: they are events of a database's table that has no key
+        """
+        facts = None
+        if isinstance(table, UpsertTable):
+            decoded, facts = reader.read(raw)
+        else:
+            decoded = pa.table(reader.decoder.decode(raw, "keep").rows)
+        named = _with_table_names(self._wanted_columns(decoded, raw, reader, table), table)
+        if isinstance(table, UpsertTable):
+            table.widen_for(named.schema)
+        rows = storable(named, raw["_value"], table.prefix, table.columns())
+
+        error_column = f"{table.prefix}error"
+        problems = rows[error_column]  # a message for each bad row, and null for each good one
+        if not reader.decoder.value.type.num_fields and _value_columns(table) and not self._options.raw:
+            problems = pc.coalesce(problems, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
+        is_incomplete = lacks_required(rows, table.iceberg.schema())
+        if facts is None:
+            is_rejected = is_incomplete
+            problems = pc.coalesce(problems, pc.if_else(is_incomplete, _LACKS_REQUIRED, None))
+            rows = rows.set_column(rows.column_names.index(error_column), error_column, problems)
+        else:
+            problems = self._upsert_problems(problems, facts, is_incomplete, table)
+            is_rejected = problems.is_valid()
+            rows = rows.drop_columns([error_column, f"{table.prefix}deleted"])
+            facts = facts.filter(pc.invert(is_rejected))
+
+        rejected = _undecoded(raw, rows, problems, table.prefix).filter(is_rejected)
+        if len(rejected):
+            rows = rows.filter(pc.invert(is_rejected))
+        return Rows(rows, facts, rejected, len(problems) - problems.null_count, _properties(reader, table.properties))
+
+    def _wanted_columns(self, rows: pa.Table, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> pa.Table:
+        unwanted = []
+        if self._options.columns is not None:
+            wanted = {EXTRA.name}
+            for name in self._options.columns:
+                columns = columns_named(name, reader.fields)
+                wanted |= {column.name for column in columns}
+                if not columns and name not in self._warned_names and reader.fields:
+                    self._warned_names.add(name)
+                    logger.warning("No record has had a value for the column %r so far", name)
+            unwanted += [field.name for field in reader.fields if field.name not in wanted]
+        shows_no_key_type = raw["_key"].null_count == len(raw) and not reader.decoder.key.type.num_fields
+        if shows_no_key_type and (isinstance(table, UpsertTable) or _key_columns(table)):
+            unwanted.append(f"{_OWN}key")
+        return rows.drop_columns(unwanted)
+
+    def _upsert_problems(
+        self, problems: pa.ChunkedArray, facts: pa.Table, is_incomplete: pa.Array, table: SinkTable
+    ) -> pa.ChunkedArray:
+        has_no_keys = facts["key"].null_count == len(facts) and not _key_columns(table)
+        if has_no_keys and pc.any(pc.equal(problems, NO_KEY)).as_py():
+            raise SinkError(
+                f"the changes in {self._topic} have no keys, which an upsert needs; "
+                "give the database's table a primary key, or use --append (upsert=False)"
+            )
+        lacks_key = pc.and_(facts["key"].is_null(), pc.invert(facts["is_truncate"]))
+        has_row = pc.invert(pc.or_(facts["is_delete"], facts["is_truncate"]))
+        return pc.coalesce(
+            problems,
+            pc.if_else(lacks_key, "an upsert needs a key", None),
+            pc.if_else(pc.and_(has_row, is_incomplete), _LACKS_REQUIRED, None),
+        )
+
+
+def _properties(reader: ChangeReader, stored: Mapping[str, str]) -> dict[str, str]:
+    """Returns what the records have shown, once they have fields."""
+    value = reader.decoder.value
+    if not any(field.name != EXTRA.name for field in value.type):
+        return {}
+    has_named_schema = any(writer.is_registered for writer in value.writers if writer != value.given)
+    needs_registry = has_named_schema or stored.get(_NEEDS_REGISTRY) == "true"
+    return {_NEEDS_REGISTRY: str(needs_registry).lower(), _HAS_ENVELOPES: str(reader.has_envelopes).lower()}
+
+
+def _undecoded(raw: pa.RecordBatch, rows: pa.Table, problems: pa.ChunkedArray, prefix: str) -> pa.Table:
+    """Returns the records with their errors. Their times are from `rows`, without those that Iceberg cannot store."""
+    columns = {prefix + name.removeprefix("_"): raw[name] for name in raw.column_names}
+    return pa.table(columns | {f"{prefix}timestamp": rows[f"{prefix}timestamp"], f"{prefix}error": problems})
+
+
+def _key_columns(table: SinkTable) -> list[pa.Field]:
+    return [column for column in table.columns() if source_of(column) == f"{table.prefix}key"]
+
+
+def _value_columns(table: SinkTable) -> list[pa.Field]:
+    return [column for column in table.value_columns() if column.name != EXTRA.name]
+
+
+def _known_columns(table: SinkTable, *, is_unwrapped: bool) -> KnownColumns:
+    """Returns the table's columns under the names that the records have for them."""
+    columns = []
+    for column in _value_columns(table):
+        source = source_of(column)
+        columns.append(with_source(column, source.removesuffix(_SUFFIX) if _is_like_own(source, table) else source))
+    value = pa.struct(columns)
+    if is_unwrapped and columns:
+        value = pa.struct({"before": value, "after": value})
+    key_columns = [column.with_name(column.name.removeprefix(table.prefix)) for column in _key_columns(table)]
+    return KnownColumns(pa.struct(key_columns), value)
+
+
+def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:
+    """Gives the own columns the table's prefix, and a field with such a name a suffix, as in `_key_field`."""
+    fields = []
+    for field in rows.schema:
+        name = field.name.replace(_OWN, table.prefix)
+        source = source_of(field).replace(_OWN, table.prefix)
+        if not field.name.startswith(_OWN):
+            if name.replace(".", "_").lower() in {own_name.lower() for own_name in table.own_names}:
+                name += _SUFFIX
+            if _is_like_own(source, table):
+                source += _SUFFIX
+        fields.append(with_source(field.with_name(name), source))
+    return pa.table(rows.columns, pa.schema(fields))
+
+
+def _is_like_own(name: str, table: SinkTable) -> bool:
+    """Returns True for the name of an own column with any number of suffixes, so that no two fields become one."""
+    return re.sub(f"({_SUFFIX})+$", "", name) in table.own_names

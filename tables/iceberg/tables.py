@@ -1,0 +1,94 @@
+"""The table of a sink, and the two that it gets beside it when they are needed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Final
+
+from pyiceberg.catalog import Catalog
+
+from .rows import Rows
+from .table import SinkTable
+from .upsert import UpsertTable
+
+_ERRORS: Final = "_errors"
+_DELETED_KEYS: Final = "_deleted_keys"
+
+
+class SinkTables:
+    """Opens the table `name`, or creates it. `SinkTable` describes the arguments."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        name: str,
+        topic: str,
+        topic_id: str,
+        *,
+        upsert: bool,
+        prefix: str = "_",
+        unwrap: bool = True,
+        earlier_ids: Collection[str] = (),
+    ) -> None:
+        self._catalog = catalog
+        self._name = name
+        self._open_beside = partial(SinkTable, topic=topic, topic_id=topic_id, prefix=prefix, earlier_ids=earlier_ids)
+        self._beside: dict[str, SinkTable] = {}
+        self.main: SinkTable
+        if upsert:
+            self.main = UpsertTable(
+                catalog,
+                name,
+                topic,
+                topic_id,
+                prefix=prefix,
+                unwrap=unwrap,
+                earlier_ids=earlier_ids,
+                deleted_keys=self._deleted_keys,
+            )
+        else:
+            self.main = self._open_beside(catalog, name)
+
+    def commit(
+        self, rows: Rows | None, begun: Mapping[int, int], reached: Mapping[int, int], *, partition_count: int
+    ) -> bool:
+        """Stores the rejected records, and then commits the others as `SinkTable.commit` does."""
+        if rows is None:
+            return self.main.commit(None, begun, reached)
+        if len(rows.rejected):
+            self._table_beside(_ERRORS).commit(rows.rejected, {}, {})
+        if isinstance(self.main, UpsertTable):
+            return self.main.upsert(
+                rows.rows, rows.facts, begun, reached, partition_count=partition_count, properties=rows.properties
+            )
+        return self.main.commit(rows.rows, begun, reached, rows.properties)
+
+    def take_lost_values(self) -> int:
+        """Returns how many placeholders have become null since the last call."""
+        if not isinstance(self.main, UpsertTable):
+            return 0
+        count = self.main.lost_values
+        self.main.lost_values = 0
+        return count
+
+    def maintain(self) -> bool:
+        """Does the upkeep of each table for which it is due. Returns True if it was for the main table."""
+        was_due = self.main.maintain()
+        for table in self._beside.values():
+            table.maintain()
+        return was_due
+
+    def forget_deleted_keys(self, before_ms: int) -> None:
+        """Forgets the deletes before a time. The table must have all records up to then."""
+        if deleted_keys := self._deleted_keys(create=False):
+            deleted_keys.remove_files_before(before_ms)
+
+    def _deleted_keys(self, create: bool) -> SinkTable | None:
+        exists = _DELETED_KEYS in self._beside or self._catalog.table_exists(self._name + _DELETED_KEYS)
+        return self._table_beside(_DELETED_KEYS) if create or exists else None
+
+    def _table_beside(self, suffix: str) -> SinkTable:
+        if suffix not in self._beside:
+            self._beside[suffix] = self._open_beside(self._catalog, self._name + suffix)
+        return self._beside[suffix]

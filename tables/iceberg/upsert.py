@@ -1,0 +1,242 @@
+"""The table of an upsert, which has the last record of each key.
+
+A commit adds the new rows, and position deletes for those that they replace. The upkeep later rewrites the files.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyiceberg.table import FileScanTask
+
+from ..changes.facts import last_of_each_key, new_facts, surviving
+from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, placeholders_in
+from . import SinkError
+from .change import Change, commit
+from .columns import arrow_columns, conformed, fitted, wider_columns
+from .table import SinkTable, Staged
+
+logger = logging.getLogger(__name__)
+
+
+class _Stored(NamedTuple):
+    """Some rows of one data file."""
+
+    task: FileScanTask
+    positions: pa.Array
+    facts: pa.Table
+
+
+class UpsertTable(SinkTable):
+    """A `SinkTable` that keeps the last record of each key.
+
+    The records of a key can be in several partitions, and an older one may come in a later commit. So recent deletes
+    and truncates are kept in a second table. It also has the large values of rows whose key has changed.
+
+    :param deleted_keys: returns that table. If there is none yet, it creates one if told to, and else returns None.
+    """
+
+    mode = "upsert"
+
+    def __init__(self, *arguments: Any, deleted_keys: Callable[[bool], SinkTable | None], **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._deleted_keys = deleted_keys
+        self.lost_values = 0
+        """How many placeholders in its commits have become null."""
+        if self.properties.get("klamm.mode") == self.mode and f"{self.prefix}raw_key" in self.columns().names:
+            raise SinkError(f"an earlier version has written {self.name}, with other keys; choose another table")
+
+    def upsert(
+        self,
+        rows: pa.Table,
+        facts: pa.Table,
+        begun: Mapping[int, int],
+        reached: Mapping[int, int],
+        *,
+        partition_count: int,
+        properties: Mapping[str, str] | None = None,
+    ) -> bool:
+        """Applies changes, and otherwise works as `commit` does."""
+        rows = rows.append_column(f"{self.prefix}upsert_key", facts["key"].cast(pa.binary()))
+        if facts["lsn"].null_count < len(facts):
+            rows = rows.append_column(f"{self.prefix}lsn", facts["lsn"])
+        lost_count = 0
+
+        def stage(change: Change, offsets: Mapping[int, int]) -> Staged:
+            nonlocal lost_count
+            plan = _Plan(self, change, change.with_columns_for(rows), facts, self._deleted_keys(False), offsets)
+            lost_count = plan.lost_count
+            deletes = plan.deletes_to_keep(keeps_all=partition_count > 1)
+            if len(deletes) and (deleted_keys := self._deleted_keys(True)):  # first, so that a crash cannot lose them
+                deleted_keys.commit(deletes, {}, {})
+            new_rows = plan.new_rows()
+            return Staged(change.write(new_rows) + change.write_deletes(plan.replaced_positions()), new_rows.nbytes)
+
+        is_committed = self._commit(stage if len(rows) else None, begun, reached, properties or {})
+        if is_committed and lost_count:
+            self.lost_values += lost_count
+            logger.warning(LOST_ADVICE, lost_count, self.name)
+        return is_committed
+
+    def widen_for(self, fields: pa.Schema) -> None:
+        """Rewrites the table if one of these fields has a wider type than Iceberg can give its column."""
+        if wider_columns(fields, self.columns()):
+            try:
+                commit(self.iceberg, lambda change: self._widen(change, fields))
+            except pa.ArrowInvalid as error:
+                logger.warning("A field continues in a new column, because the old values would change: %s", error)
+
+    def _widen(self, change: Change, fields: pa.Schema) -> bool:
+        wider_types = wider_columns(fields, self.columns())
+        wider_types = {name: kind for name, kind in wider_types.items() if change.can_replace_column(name)}
+        if not wider_types:
+            return False
+        logger.info("Rewriting %s, because %s has a wider type", self.name, " and ".join(wider_types))
+        reader = Change(self.iceberg)
+        tasks = reader.files()
+        for name, kind in wider_types.items():
+            change.replace_column(name, kind)
+        columns = arrow_columns(change.table_metadata.schema())
+        files = [file for task in tasks for file in change.write(conformed(reader.read([task]), columns))]
+        old_files = {file for task in tasks for file in (task.file, *task.delete_files)}
+        change.snapshot(files, old_files, self._summary(self._offsets()))
+        return True
+
+
+class _Plan:
+    """What one commit does to the table as it is now.
+
+    All its tables have the stored rows of the changed keys first, then the earlier deletes, and then the changes.
+    """
+
+    def __init__(
+        self,
+        table: UpsertTable,
+        change: Change,
+        rows: pa.Table,
+        facts: pa.Table,
+        deleted_keys: SinkTable | None,
+        offsets: Mapping[int, int],
+    ) -> None:
+        self._prefix = table.prefix
+        self._change = change
+        self._rows = rows
+        self._new_facts = facts
+        self._large_names = [
+            field.name for field in table.value_columns(rows.schema) if may_have_placeholders(field.type)
+        ]
+        self.lost_count = 0
+
+        keys = pa.chunked_array([*facts["key"].chunks, *facts["old_key"].chunks]).drop_null().unique()
+        self._stored = self._read_stored(None if pc.any(facts["is_truncate"]).as_py() else keys)
+        self._earlier_deletes = self._read_deletes(deleted_keys, keys, offsets)
+        earlier_facts = [*(stored.facts for stored in self._stored), self._facts_of_deletes(self._earlier_deletes)]
+        self._first_new = sum(map(len, earlier_facts))
+        self._facts = pa.concat_tables([*earlier_facts, facts])
+        self._surviving = surviving(self._facts)
+        self._fill()
+
+    def new_rows(self) -> pa.Table:
+        """Returns the rows to add."""
+        return self._rows.take(self._among_new(self._surviving))
+
+    def replaced_positions(self) -> list[tuple[FileScanTask, pa.Array]]:
+        """Returns the rows to delete."""
+        is_replaced = pc.invert(pc.is_in(pa.arange(0, self._first_new), self._surviving))
+        positions = []
+        start = 0
+        for stored in self._stored:
+            positions.append((stored.task, stored.positions.filter(is_replaced.slice(start, len(stored.positions)))))
+            start += len(stored.positions)
+        return positions
+
+    def deletes_to_keep(self, *, keeps_all: bool) -> pa.Table:
+        """Returns the rows for the table of deleted keys. With one partition, it needs only the changes of keys."""
+        facts = self._new_facts
+        is_kept = facts["has_new_key"]
+        if keeps_all:
+            is_last = pc.is_in(pa.arange(0, len(facts)), self._among_new(last_of_each_key(self._facts)))
+            is_kept = pc.or_(is_kept, pc.or_(facts["is_truncate"], pc.and_(facts["is_delete"], is_last)))
+        has_new_key = facts["has_new_key"].filter(is_kept)
+        large_names = self._large_names if pc.any(has_new_key).as_py() else []
+        deletes = self._rows.select([*self._fact_names(self._rows.schema), *large_names]).filter(is_kept)
+        return deletes.append_column(f"{self._prefix}has_new_key", has_new_key)
+
+    def _among_new(self, row_numbers: pa.Array) -> pa.Array:
+        return pc.subtract(row_numbers.filter(pc.greater_equal(row_numbers, self._first_new)), self._first_new)
+
+    def _fact_names(self, columns: pa.Schema) -> list[str]:
+        names = [self._prefix + name for name in ("upsert_key", "partition", "offset", "timestamp", "lsn")]
+        return [name for name in names if name in columns.names]
+
+    def _facts_of(self, rows: pa.Table, **more: Any) -> pa.Table:
+        columns = {name.removeprefix(self._prefix): rows[name] for name in self._fact_names(rows.schema)}
+        columns["key"] = columns.pop("upsert_key")
+        columns["time_ms"] = columns.pop("timestamp")
+        return new_facts(len(rows), **columns, **more)
+
+    def _read_stored(self, keys: pa.Array | None) -> list[_Stored]:
+        """Returns the table's rows with these keys, or with any key for None."""
+        tasks = self._change.files()
+        deleted_positions = self._change.deleted_positions(tasks)
+        stored = []
+        for task in tasks:
+            rows = self._change.read_by_position(task, *self._fact_names(self._rows.schema))
+            ids = rows[f"{self._prefix}upsert_key"]
+            is_wanted = ids.is_valid() if keys is None else pc.is_in(ids, keys.cast(ids.type))
+            positions = pc.indices_nonzero(is_wanted).cast(pa.int64())
+            positions = positions.filter(pc.invert(pc.is_in(positions, deleted_positions[task.file.file_path])))
+            if len(positions):
+                stored.append(_Stored(task, positions, self._facts_of(rows.take(positions))))
+        return stored
+
+    def _read_deletes(self, deleted_keys: SinkTable | None, keys: pa.Array, offsets: Mapping[int, int]) -> pa.Table:
+        """Returns the committed deletes of these keys, and the truncates, which have no key."""
+        columns = self._rows.schema.append(pa.field(f"{self._prefix}has_new_key", pa.bool_()))
+        if deleted_keys is None:
+            return columns.empty_table()
+        reader = Change(deleted_keys.iceberg.refresh())
+        tables = [columns.empty_table()]
+        for task in reader.files():
+            deletes = conformed(reader.read([task]), deleted_keys.columns())
+            ids = deletes[f"{self._prefix}upsert_key"]
+            partitions = pc.index_in(deletes[f"{self._prefix}partition"], pa.array(offsets.keys(), pa.int32()))
+            ends = pa.array(offsets.values(), pa.int64()).take(partitions)
+            is_committed = pc.less(deletes[f"{self._prefix}offset"], ends)
+            is_wanted = pc.and_(is_committed, pc.or_(ids.is_null(), pc.is_in(ids, keys.cast(ids.type))))
+            tables.append(conformed(fitted(deletes.filter(is_wanted), columns), columns))
+        return pa.concat_tables(tables)
+
+    def _facts_of_deletes(self, deletes: pa.Table) -> pa.Table:
+        ids = deletes[f"{self._prefix}upsert_key"]
+        has_new_key = deletes[f"{self._prefix}has_new_key"]
+        return self._facts_of(deletes, is_delete=ids.is_valid(), is_truncate=ids.is_null(), has_new_key=has_new_key)
+
+    def _fill(self) -> None:
+        """Replaces the placeholders, and gives each delete of a changed key the large values of its row."""
+        missing = placeholders_in(self._rows, self._large_names)
+        has_new_key = self._new_facts["has_new_key"].combine_chunks()
+        if has_new_key.true_count:
+            missing = {name: pc.or_(missing.get(name, False), has_new_key) for name in self._large_names}
+        if not missing:
+            return
+
+        columns = self._rows.select(missing).schema
+        tables = [
+            *(self._change.read_by_position(stored.task, *missing).take(stored.positions) for stored in self._stored),
+            self._earlier_deletes,
+            self._rows,
+        ]
+        values = pa.concat_tables([conformed(table, columns) for table in tables])
+        is_there = pa.repeat(False, self._first_new)
+        missing = {name: pa.concat_arrays([is_there, mask]) for name, mask in missing.items()}
+        values, lost_counts = filled(values, self._facts, missing)
+
+        for name in missing:
+            index = self._rows.schema.get_field_index(name)
+            self._rows = self._rows.set_column(index, self._rows.field(name), values[name][self._first_new :])
+        self.lost_count = pc.sum(lost_counts.take(self._surviving)).as_py() or 0

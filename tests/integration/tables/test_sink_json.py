@@ -1,0 +1,110 @@
+"""Plain JSON in the sink's table, in a folder and without brokers."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+import uuid
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from harness.json_rows import RECORDS, record_of, same_json, without_blanks
+from harness.sink_lake import Record, SinkLake
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from klamm.tables.iceberg import SinkError
+
+pytestmark = pytest.mark.full
+
+
+@settings(max_examples=40, deadline=None)
+@given(st.lists(st.lists(RECORDS, min_size=1, max_size=10), min_size=1, max_size=4))
+def test_a_record_gives_its_own_values_wherever_commits_and_restarts_fall(commits: list[list[Any]]) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        lake = SinkLake(Path(folder))
+        for records in commits:
+            lake.commit(*records)
+        columns = lake.open().main.value_columns()
+        rows = lake.table().scan().to_arrow().sort_by("_offset").to_pylist()
+    assert lake.bad_count == 0
+    for row, record in zip(rows, (record for records in commits for record in records), strict=True):
+        assert same_json(record_of(row, columns), without_blanks(record))
+
+
+def test_a_text_after_nulls_stays_as_it_is(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.commit({"id": 1, "note": None})
+    assert lake.field_names() == ["id"]
+    lake.commit({"id": 2, "note": "late"})
+    assert lake.read("note") == [(None,), ("late",)]
+
+
+def test_from_the_first_fraction_on_one_column_has_all_prices(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    for prices in ([10], [10.5, 3], [11] * 8, [0.25]):
+        lake.commit(*({"price": price} for price in prices))
+    assert lake.read("price", "price_double") == [(10, None), (None, 10.5), (3, 3), *[(11, 11)] * 8, (None, 0.25)]
+
+
+def test_names_that_are_data_stop_becoming_columns(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    for run in range(3):
+        lake.commit(*({"cart": {f"article{run}x{number}": 1}} for number in range(200)))
+    lake.commit({"coupon": "new"})
+    assert len(lake.table().schema().column_names) < 300
+    assert lake.read("coupon", "_extra")[-2:] == [(None, '{"cart":{"article2x199":1}}'), ("new", None)]
+
+
+def test_fields_with_the_names_of_own_columns_stay_apart(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    for number in range(3):
+        lake.commit(Record({"_key": number, "_key_field": "text", "_OFFSET": True}, key=b"k"))
+    assert lake.read("_key", *lake.field_names()) == [(b"k", number, "text", True) for number in range(3)]
+
+
+def test_columns_leaves_the_other_fields_out(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, columns=["id"])
+    lake.commit({"id": 1, "secret": "a"}, {"id": "two", "secret": [1, "b"]})
+    assert "secret" not in str(lake.table().scan().to_arrow().to_pylist())
+    assert lake.read("id", "id_string") == [(1, None), (None, "two")]
+
+
+def test_one_record_with_a_schema_id_is_only_bad(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.commit({"id": 1})
+    lake.commit(b"\0\0\0\0\7astray")
+    assert lake.bad_count == 1
+
+
+def test_a_table_of_another_sink_needs_its_registry(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.open().main.commit(None, {}, {0: 0}, {"klamm.needs-registry": "true"})
+    with pytest.raises(SinkError, match="--registry-url"):
+        lake.commit({"id": 1})
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+def test_the_owners_types_partitions_and_constraints_stay(tmp_path: Path, upsert: bool) -> None:
+    lake = SinkLake(tmp_path, upsert=upsert)
+    tags = pa.list_(pa.field("element", pa.string(), nullable=False))
+    columns = {"country": pa.string(), "price": pa.decimal128(10, 2), "at": pa.timestamp("us", "UTC"), "tags": tags}
+    schema = pa.schema([pa.field("id", pa.int32(), nullable=False), *columns.items(), ("token", pa.uuid())])
+    table = lake.catalog.create_table("default.t", schema)
+    table.update_spec().add_identity("country").commit()
+    own_columns = table.schema().fields
+
+    token = uuid.uuid4()
+    first = {"id": 1, "country": "DE", "price": 1.5, "at": "2026-01-01T12:00:00Z", "tags": ["a"], "token": str(token)}
+    lake.commit(Record(first, key=b"1"))
+    incomplete = [{"country": "FR"}, {"id": 3, "tags": [None]}, {"id": 4, "token": "no"}, {"id": 5, "at": "never"}]
+    lake.commit(Record({"id": 2}, key=b"2"), *(Record(value, key=b"3") for value in incomplete))
+
+    assert lake.table().schema().fields[: len(own_columns)] == own_columns
+    noon = datetime(2026, 1, 1, 12, tzinfo=UTC)
+    assert lake.read("id", *columns) == [(1, "DE", Decimal("1.50"), noon, ["a"]), (2, None, None, None, None)]
+    assert lake.table().scan("id = 1").to_arrow()["token"].to_pylist() == [token]
+    assert [json.loads(value) for (value,) in lake.read("_value", name="t_errors")] == incomplete

@@ -1,0 +1,177 @@
+"""The table of an upsert, in a folder and without brokers."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from decimal import Decimal
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
+from harness.sink_lake import Record, SinkLake, raw_batch
+from klamm.tables.iceberg import SinkError, upkeep
+from klamm.tables.iceberg.key_changes import without_waiting
+
+pytestmark = pytest.mark.full
+
+LATER_MS = 10**9
+
+
+def row(key: int, count: int | None, **options: Any) -> Record:
+    return Record(None if count is None else {"id": key, "count": count}, key=b"%d" % key, **options)
+
+
+def copy_at_random(records: list[Record], lake: SinkLake, partition_count: int, chance: Random) -> None:
+    """Commits the records as a sink does that reads the partitions at different speeds."""
+    logs = [[record for record in records if record.partition == number] for number in range(partition_count)]
+    offsets = dict.fromkeys(range(partition_count), 0)
+
+    def has_read(partitions: set[int], time_ms: int, reached: Mapping[int, int]) -> bool:
+        return all(record.time_ms > time_ms for number in partitions for record in logs[number][reached[number] :])
+
+    while sum(offsets.values()) < len(records):
+        polled = {number: logs[number][offset:][: chance.choice([0, 1, 5, 30])] for number, offset in offsets.items()}
+        if not any(polled.values()):
+            continue
+        counts = Counter(offsets)
+        raw = raw_batch([record for part in polled.values() for record in part], counts)
+        _, reached = without_waiting(raw, dict(counts), range(partition_count), LATER_MS, has_read)
+        if reached != offsets:
+            lake.commit(
+                *(record for number, log in enumerate(logs) for record in log[offsets[number] : reached[number]])
+            )
+            lake.open().maintain()
+            offsets = reached
+
+
+@pytest.mark.parametrize("partition_count", [1, 3])
+@pytest.mark.parametrize("form", ["schemas", "plain", "flattened"])
+def test_the_rows_are_those_of_the_database(
+    tmp_path: Path, form: str, partition_count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upkeep, "_SNAPSHOTS_BETWEEN", 3)
+    chance = Random(partition_count)
+    database = Database(form, partition_count, chance)
+    for _ in range(100):
+        database.change_at_random()
+    lake = SinkLake(tmp_path, upsert=True, partition_count=partition_count)
+    copy_at_random(database.records, lake, partition_count, chance)
+    assert sorted(lake.read("id", "count", *LARGE_COLUMNS)) == database.expected()
+    assert (lake.bad_count, lake.lost_count) == (0, 0)
+    assert set(lake.field_names()) == {"id", "count", *LARGE_COLUMNS}
+
+
+def test_a_commit_writes_only_what_it_changes_and_the_upkeep_rewrites_worn_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def files() -> list[tuple[int, int]]:
+        tasks = lake.table().scan().plan_files()
+        return sorted((task.file.record_count, len(task.delete_files)) for task in tasks)
+
+    monkeypatch.setattr(upkeep, "_SNAPSHOTS_BETWEEN", 1)
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(*(row(key, 0) for key in range(100)))
+    lake.commit(row(0, 1), row(1, None))
+    lake.commit(row(0, 2))
+    assert [count for count, _ in files()] == [1, 1, 100]
+    expected = sorted([(0, 2), *((key, 0) for key in range(2, 100))])
+    assert sorted(lake.read("id", "count")) == expected
+
+    lake.open().maintain()
+    assert files() == [(1, 1), (100, 1)]
+    assert lake.table().current_snapshot().summary["total-position-deletes"] == "2"
+    assert sorted(lake.read("id", "count")) == expected
+
+    lake.commit(*(row(key, None) for key in range(50, 100)))
+    lake.open().maintain()
+    assert files() == [(1, 0), (48, 0)]
+    assert sorted(lake.read("id", "count")) == expected[:49]
+
+
+@pytest.mark.parametrize("slow_work", ["commit", "upkeep"])
+def test_a_faster_writer_loses_no_delete(tmp_path: Path, slow_work: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def let_the_other_go_first(*arguments: Any) -> Any:
+        monkeypatch.setattr(lake.catalog, "commit_table", send)
+        other.commit(row(1, None, partition=1), row(2, 5, partition=1))
+        return send(*arguments)
+
+    monkeypatch.setattr(upkeep, "_SNAPSHOTS_BETWEEN", 1)
+    lake = SinkLake(tmp_path, upsert=True)
+    other = SinkLake(tmp_path, upsert=True)
+    for key in range(3):
+        lake.commit(row(key, 0, partition=min(key, 1)))
+    send = lake.catalog.commit_table
+    monkeypatch.setattr(lake.catalog, "commit_table", let_the_other_go_first)
+    if slow_work == "commit":
+        lake.commit(row(0, 0))
+    else:
+        lake.open().maintain()
+    assert lake.read("id", "count") == [(0, 0), (2, 5)]
+
+
+def test_an_older_record_from_another_partition_changes_nothing(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True, partition_count=2)
+    lake.commit(row(1, None, partition=1, time_ms=20), row(2, 2, partition=1, time_ms=20))
+    lake.commit(row(1, 1, time_ms=10), row(2, 1, time_ms=10))
+    assert lake.read("id", "count") == [(2, 2)]
+    lake.open().forget_deleted_keys(20)
+    assert len(lake.read("_offset", name="t_deleted_keys")) == 1
+    lake.open().forget_deleted_keys(21)
+    assert lake.read("_offset", name="t_deleted_keys") == []
+
+
+def test_a_delete_counts_only_once_it_is_committed(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True, partition_count=2)
+    lake.commit(row(0, 0))
+    before = lake.table().current_snapshot().snapshot_id
+    lake.commit(row(1, 1), row(1, None))
+    lake.table().manage_snapshots().rollback_to_snapshot(before).commit()
+    lake.commit(row(1, 1))
+    assert lake.read("id") == [(0,), (1,)]
+
+
+def test_a_wider_type_rewrites_its_column_once(tmp_path: Path) -> None:
+    def priced(key: int, price: float, precision: int, scale: int) -> Record:
+        schema = struct(decimal_field("price", precision, scale), field("id", "int32"))
+        return Record(with_schema(schema, {"id": key, "price": price}), key=b"%d" % key)
+
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(priced(1, 1.25, 10, 2), priced(2, 2, 10, 2))
+    lake.commit(priced(2, 2.5, 10, 2))
+    lake.commit(priced(3, 0.0001, 12, 4))
+    lake.commit(priced(4, 4, 10, 2))
+    assert lake.field_names() == ["price", "id"]
+    assert lake.read("price") == [(Decimal(text),) for text in ("1.25", "2.5", "0.0001", "4")]
+    assert (
+        sum("deleted-data-files" in snapshot.summary.additional_properties for snapshot in lake.table().snapshots())
+        == 1
+    )
+
+
+def test_a_value_that_is_gone_is_null_and_counted(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(Record({"text": PLACEHOLDER}, key=b"1"))
+    assert (lake.read("text"), lake.lost_count) == ([(None,)], 1)
+    assert "REPLICA IDENTITY FULL" in caplog.text
+
+
+def test_envelopes_need_keys(tmp_path: Path) -> None:
+    event = {"before": None, "after": {"id": 1}, "source": {}, "op": "c"}
+    lake = SinkLake(tmp_path, upsert=True)
+    with pytest.raises(SinkError, match="primary key"):
+        lake.commit(event)
+    lake.commit(Record(event, key=b"1"))
+    lake.commit(event, Record({"id": 2}, key=b"2"))
+    assert (lake.read("id"), lake.bad_count) == ([(1,)], 2)
+
+
+def test_a_change_of_key_waits_for_a_delete_that_may_be_on_its_way() -> None:
+    header = [("__debezium.oldkey", b'{"id":1}')]
+    raw = raw_batch([row(3, 0), row(2, 0, time_ms=LATER_MS, headers=header), row(4, 0), row(5, 0, partition=1)])
+    reached = {0: 3, 1: 1}
+    for now_ms, partitions, expected in ((LATER_MS, 2, 1), (2 * LATER_MS, 2, 3), (0, 2, 3), (LATER_MS, 1, 3)):
+        part = without_waiting(raw, reached, range(partitions), now_ms, lambda *_: True)
+        assert (part.reached, len(part.raw)) == ({0: expected, 1: 1}, expected + 1)

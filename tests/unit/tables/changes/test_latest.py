@@ -1,0 +1,86 @@
+"""`scan(latest=True)` gives the rows that the database has. No brokers are needed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
+from harness.sink_lake import Record, raw_batch
+from klamm.tables import InvalidRecordError
+from klamm.tables.changes.latest import Latest
+from klamm.tables.changes.reader import ChangeReader, are_envelopes
+from klamm.tables.decoding import Decoder
+
+pytestmark = pytest.mark.slow
+
+
+def latest(records: Sequence[Record], *columns: str, unwrap: bool = True) -> list[tuple[Any, ...]]:
+    raw = raw_batch(records).sort_by([("_partition", "descending"), ("_offset", "ascending")])
+    batches = [raw[start : start + 40] for start in range(0, len(raw), 40)]
+    decoder = Decoder("t", None, sample=raw)
+    reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=unwrap)
+    last = Latest(reader, lambda: iter(batches))
+    rows = pa.concat_tables(last.rows_in(batch, "raise") for batch in batches)
+    return [tuple(row.values()) for row in rows.select(columns).to_pylist()]
+
+
+def event(operation: str, after: Any = None) -> dict[str, Any]:
+    return {"before": None, "after": after, "source": {"lsn": 1}, "op": operation}
+
+
+@pytest.mark.parametrize("form", ["schemas", "plain", "flattened"])
+@pytest.mark.parametrize("seeds", [1, pytest.param(20, marks=pytest.mark.full)])
+def test_the_rows_are_those_of_the_database(form: str, seeds: int, caplog: pytest.LogCaptureFixture) -> None:
+    for seed in range(seeds):
+        database = Database(form, partition_count=3 - seed % 3, chance=Random(seed))
+        for _ in range(100):
+            database.change_at_random()
+        assert sorted(latest(database.records, "id", "count", *LARGE_COLUMNS)) == database.expected(), seed
+    assert not caplog.records
+
+
+def test_between_partitions_the_time_decides() -> None:
+    records = [
+        Record({"n": 1}, b"a", partition=0, time_ms=9),
+        Record({"n": 2}, b"a", partition=0, time_ms=5),
+        Record({"n": 3}, b"a", partition=1, time_ms=4),
+        Record({"n": 4}, b"b", partition=1, time_ms=1),
+        Record(None, b"b", partition=0, time_ms=2),
+    ]
+    assert latest(records, "n") == [(2,)]
+
+
+def test_keys_are_compared_by_their_values() -> None:
+    keys = [
+        with_schema(struct(field("a", "int32"), decimal_field("b", 5, 1)), {"a": 1, "b": 10}),
+        with_schema(struct(decimal_field("b", 9, 3), field("a", "int64")), {"a": 1, "b": 10}),
+        with_schema(struct(field("a", "int32"), decimal_field("b", 5, 1)), {"a": 1, "b": 1}),
+        with_schema(struct(field("a", "int32"), decimal_field("b", 5, 1)), {"a": 11}),
+        with_schema(struct(field("a", "array", items={"type": "string"})), {"a": ["1", "1"]}),
+        with_schema(struct(field("a", "array", items={"type": "string"})), {"a": ["11"]}),
+    ]
+    assert latest([Record({"n": n}, key) for n, key in enumerate(keys)], "n") == [(1,), (2,), (3,), (4,), (5,)]
+
+
+def test_a_value_that_is_gone_is_null_and_reported(caplog: pytest.LogCaptureFixture) -> None:
+    assert latest([Record(event("u", {"id": 1, "text": PLACEHOLDER}), b"1")], "id", "text") == [(1, None)]
+    assert "REPLICA IDENTITY FULL" in caplog.text
+
+
+def test_envelopes_can_be_kept() -> None:
+    records = [Record(event("c", {"id": 1}), b"1"), Record(event("c", {"id": 2}), b"2"), Record(event("d"), b"2")]
+    assert latest(records, "op", "after", unwrap=False) == [("c", {"id": 1})]
+
+
+def test_envelopes_without_keys_are_refused() -> None:
+    with pytest.raises(InvalidRecordError, match="primary key"):
+        latest([Record(event("c", {"id": 1}))], "id")
+
+
+def test_one_envelope_among_other_records_is_just_a_record() -> None:
+    records = [Record({"id": 1}, b"1"), Record({"id": 2}, b"2"), Record(event("t", {"id": 3}), b"3")]
+    assert latest(records, "id") == [(1,), (2,), (None,)]
