@@ -84,6 +84,7 @@ nav:
           - use/typed-events.md
           - use/schemas.md
           - use/dataframes.md
+          - use/change-data.md
           - use/console.md
           - use/transactions.md
           - use/queues.md
