@@ -164,7 +164,8 @@ class Contents:
 
     def _add(self, union: Column, writer: Writer, suffix: str, *, renames: bool = False) -> None:
         if writer not in union.sources:
-            union.add(pa.field("", self._type_of(writer)), Version(writer, suffix, writer.message, renames))
+            version = Version(writer, suffix, writer.message, renames, is_chosen=not writer.is_registered)
+            union.add(pa.field("", self._type_of(writer)), version)
 
     def _type_of(self, writer: Writer) -> pa.StructType:
         """Returns a writer's columns. A key, or a value without fields, is a single column."""

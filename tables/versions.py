@@ -9,9 +9,12 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from .formats import ALIASES, NUMBER
+from .formats.casts import family
 from .sources import source_of, with_source
 
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
+_LEFTOVERS: Final = ("_extra", "_unknown")
+"""The columns for what a schema does not name. They come last."""
 
 
 class Version(NamedTuple):
@@ -24,6 +27,8 @@ class Version(NamedTuple):
     """Protobuf's field numbers count only among the versions of one message."""
     renames: bool = False
     """It is newer than all versions before it, so its names replace theirs."""
+    is_chosen: bool = False
+    """A record has chosen it, so it must not change how the records of other versions are read."""
 
 
 class Column:
@@ -92,6 +97,7 @@ class Column:
             while child._full_name in taken_names:
                 child._suffix += f"_{version.suffix}"
             taken_names.add(child._full_name)
+        self.children.sort(key=lambda child: child.name in _LEFTOVERS)
 
     def _match(self, fields: list[pa.Field], version: Version) -> dict[str, Column]:
         """Claims for each field the column that it continues, if any, and returns these by the fields' names."""
@@ -103,18 +109,19 @@ class Column:
                 if field.name in matches:
                     continue
                 for column in find_columns(field):
-                    if version.key not in column.sources and column._fits(field):
+                    if version.key not in column.sources and column._fits(field, version):
                         column.sources[version.key] = field.name
                         matches[field.name] = column
                         break
         return matches
 
-    def _fits(self, field: pa.Field) -> bool:
+    def _fits(self, field: pa.Field, version: Version) -> bool:
         """Returns True if this column can hold the field's values, if need be with a wider type."""
         if pa.types.is_struct(self._type) or self.children:
             pairs = zip(self.children, _items(field.type), strict=False)
-            return self._type.id == field.type.id and all(child._fits(item) for child, item in pairs)
-        return self._metadata == _markers(field) and widened(self._type, field.type) is not None
+            return self._type.id == field.type.id and all(child._fits(item, version) for child, item in pairs)
+        widen = widened_exactly if version.is_chosen else widened
+        return self._metadata == _markers(field) and widen(self._type, field.type) is not None
 
     def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
         """Converts the values of one version to the united type.
@@ -217,6 +224,14 @@ def widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
     except pa.ArrowException:
         return None
     return united.field(0).type
+
+
+def widened_exactly(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
+    """Returns what `widened` does, but only a type that holds every value of both as the same sort of value."""
+    is_float = pa.types.is_floating
+    has_nanoseconds = any(pa.types.is_timestamp(kind) and kind.unit == "ns" for kind in (first, second))
+    is_same_sort = family(first) == family(second) and is_float(first) == is_float(second)
+    return widened(first, second) if first == second or (is_same_sort and not has_nanoseconds) else None
 
 
 def _widened_decimal(*types: pa.DataType) -> pa.DataType | None:

@@ -5,16 +5,18 @@ Tables store these ids, so their form must not change.
 
 from __future__ import annotations
 
+import base64
 from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...schemas.schema import InvalidRecordError
 from ..contents import Contents
-from ..formats.casts import family, lists_of
-from ..formats.json_values import dump, parse
+from ..formats.casts import family, lists_of, require
+from ..formats.json_values import dump, number_for, parse
 from ..versions import Column
 
 
@@ -25,18 +27,36 @@ def key_ids(contents: Contents, keys: pa.StructArray | None, undecoded: pa.Binar
 
 def id_in_header(contents: Contents, header: bytes) -> bytes | None:
     """Returns the id of the key that Debezium has put into a header as JSON, or None if it is not understood."""
-    try:
-        key: Any = parse(header)
-    except InvalidRecordError:
-        return None
-    if isinstance(key, dict) and key.keys() == {"schema", "payload"}:
-        key = key["payload"]
-    if not contents.type.num_fields:
-        return dump(key).encode()
-    for field in contents.type:
-        with suppress(pa.ArrowException, ArithmeticError, TypeError, ValueError):
-            return bytes(_ids(pa.array([{field.name: key}], contents.type), contents.union)[0].as_py())
+    not_understood = (ValueError, TypeError, LookupError, ArithmeticError, RecursionError, pa.ArrowException)
+    with suppress(*not_understood):
+        key = parse(header)
+        if isinstance(key, dict) and key.keys() == {"schema", "payload"}:
+            key = key["payload"]
+        if not contents.type.num_fields:
+            return dump(key).encode()
+        for field in contents.type:
+            with suppress(*not_understood):
+                keys = pa.array([{field.name: _as_value_of(field.type, key)}], contents.type)
+                return bytes(_ids(keys, contents.union)[0].as_py())
     return None
+
+
+def _as_value_of(arrow_type: pa.DataType, value: Any) -> Any:
+    """Converts parsed JSON to what pyarrow takes for a type.
+
+    :raises ValueError: it does not fit
+    """
+    if isinstance(value, dict) and pa.types.is_struct(arrow_type):
+        return {name: _as_value_of(arrow_type.field(name).type, member) for name, member in value.items()}
+    if isinstance(value, str) and pa.types.is_binary(arrow_type):
+        return base64.b64decode(value, validate=True)
+    if isinstance(value, str) and pa.types.is_timestamp(arrow_type):
+        return datetime.fromisoformat(value)
+    if isinstance(value, Decimal):
+        value = number_for(value, arrow_type) if family(arrow_type) == "number" else None
+        require(value is not None, "a number does not fit")
+    require(not isinstance(value, dict | list), "a database has no such key")
+    return value
 
 
 def _ids(values: pa.Array, column: Column) -> pa.BinaryArray:

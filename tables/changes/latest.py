@@ -41,9 +41,7 @@ class Latest:
         rows_max = 0
         for raw in read_all():
             rows, facts = self._reader.read(raw)
-            has_placeholder = pa.repeat(False, len(rows))
-            for mask in self._reader.placeholders_in(rows).values():
-                has_placeholder = pc.or_(has_placeholder, mask)
+            has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():
                 self._old_keys[move["key"]].add(move["old_key"])
 

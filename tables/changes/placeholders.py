@@ -55,6 +55,8 @@ def _chunk_is_placeholder(values: pa.Array) -> pa.Array:
     if kind == "map":
         pairs = values.cast(pa.list_(values.type.field(0)))
         return _are_lists_of_one(pairs, lambda entries: entries.field(0))
+    if values.type.value_type == pa.date32():  # Debezium treats the days as integers
+        values = values.view(pa.list_(pa.int32()))
     if family(values.type.value_type) == "number":
         candidates = pc.if_else(pc.equal(values.value_lengths(), len(_BYTES)), values, None)
         return pa.array([items == list(_BYTES) for items in candidates.to_pylist()], pa.bool_())

@@ -5,7 +5,8 @@ Source: "Data change events" in the documentation of Debezium's connector for Po
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import reduce
 from typing import Final, NamedTuple
 
 import pyarrow as pa
@@ -13,16 +14,17 @@ import pyarrow.compute as pc
 
 from ...schemas.schema import InvalidSchemaError
 from ..decoding import Decoder
-from ..formats.json_types import EXTRA
+from ..formats.json_types import EXTRA, is_json_text
 from ..formats.json_values import dump, parse
 from ..formats.plain_json import ENVELOPE_FIELDS
 from ..framing import last_header
+from ..sources import source_of
 from .facts import new_facts
 from .keys import id_in_header, key_ids
 from .placeholders import placeholders_in
 
-OLD_KEY_HEADER: Final = "__debezium.oldkey"
 NO_KEY: Final = "the change has no key; give the database's table a primary key, or set message.key.columns"
+_OLD_KEY_HEADER: Final = "__debezium.oldkey"
 _NEW_KEY_HEADER: Final = "__debezium.newkey"
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
@@ -38,12 +40,17 @@ class Changes(NamedTuple):
 
 def are_envelopes(decoder: Decoder, sample: pa.RecordBatch) -> bool:
     """Returns True if most values of the sample are events of Debezium, or if it has none and the schema is theirs."""
-    fields = {field.name: field.type for field in decoder.value.type}
-    if not {*fields, *decoder.value.blank_names} >= ENVELOPE_FIELDS or fields.get("op") != pa.string():
+    sources = {*map(source_of, decoder.value.type), *decoder.value.blank_names}
+    if not sources >= ENVELOPE_FIELDS:
         return False
     rows = decoder.decode(sample[: decoder.count_within_limit(sample)], "keep").rows
     has_value = pc.and_(rows[f"{decoder.prefix}error"].is_null(), pc.invert(rows[f"{decoder.prefix}deleted"]))
-    return bool(2 * pc.is_in(rows["op"], _OPERATIONS).true_count >= has_value.true_count)
+    return bool(2 * is_event(pa.table(rows)).true_count >= has_value.true_count)
+
+
+def is_event(rows: pa.Table) -> pa.Array:
+    """Returns true for each decoded row that has one of Debezium's operations."""
+    return pc.is_in(_field(rows.to_struct_array().combine_chunks(), "op", pa.string()), _OPERATIONS)
 
 
 class ChangeReader:
@@ -59,6 +66,8 @@ class ChangeReader:
         self.has_envelopes = has_envelopes
         self._unwraps = has_envelopes and unwrap
         self._selected: Collection[str] | None = None
+        extras = [field for field in decoder.value.type if source_of(field) == EXTRA.name and is_json_text(field)]
+        self._extra = extras[0].name if extras else None
         self._own = list(decoder.schema)[decoder.value.type.num_fields :]
         self.fields: list[pa.Field] = self._unwrapped_fields() if self._unwraps else list(decoder.value.type)
         """The columns for the value."""
@@ -69,9 +78,9 @@ class ChangeReader:
             )
 
     def _unwrapped_fields(self) -> list[pa.Field]:
-        types = {field.name: field.type for field in self.decoder.value.type}
-        fields = list(types["after"]) if pa.types.is_struct(types.get("after", pa.null())) else []
-        has_extra = EXTRA.name in types and EXTRA.name not in {field.name for field in fields}
+        after = _column_for(self.decoder.value.type, "after", pa.types.is_struct)
+        fields = [] if after is None else list(after.type)
+        has_extra = self._extra is not None and EXTRA.name not in {field.name for field in fields}
         return [*fields, *[EXTRA] * has_extra]
 
     def select(self, names: Collection[str]) -> None:
@@ -84,14 +93,18 @@ class ChangeReader:
         """Returns the changes that these records make."""
         prefix = self.decoder.prefix
         rows, keys = self.decoder.decode(raw, "keep")
-        operations = _field(rows, "op", kind=pa.string()) if self.has_envelopes else pa.nulls(len(raw), pa.string())
+        values = rows.to_struct_array()
+        operations = pa.nulls(len(raw), pa.string())
+        lsns = pa.nulls(len(raw), pa.int64())
         if self.has_envelopes:
+            operations = _field(values, "op", pa.string())
+            lsns = _field(_struct(values, "source"), "lsn", pa.int64())
             rows = self._with_errors(rows, raw, operations)
         is_good = rows[f"{prefix}error"].is_null()
         is_delete = pc.and_(is_good, pc.or_kleene(rows[f"{prefix}deleted"], pc.equal(operations, "d")).fill_null(False))
         is_truncate = pc.and_(is_good, pc.equal(operations, "t").fill_null(False))
         # The tombstone after an envelope has the header too, but the envelope has already ended the row.
-        is_event = pc.equal(operations, "d") if self.has_envelopes else is_delete
+        ends_row = pc.equal(operations, "d") if self.has_envelopes else is_delete
 
         facts = new_facts(
             len(raw),
@@ -99,10 +112,10 @@ class ChangeReader:
             partition=raw["_partition"],
             offset=raw["_offset"],
             time_ms=raw["_timestamp"],
-            lsn=_field(rows, "source", "lsn", kind=pa.int64()) if self.has_envelopes else pa.nulls(len(raw)),
+            lsn=lsns,
             is_delete=is_delete,
             is_truncate=is_truncate,
-            has_new_key=pc.and_(is_event, last_header(raw, _NEW_KEY_HEADER).is_valid()),
+            has_new_key=pc.and_(ends_row, last_header(raw, _NEW_KEY_HEADER).is_valid()),
             old_key=self._old_keys(raw),
         )
         return Changes(pa.table(self._unwrapped(rows) if self._unwraps else rows), facts)
@@ -111,12 +124,16 @@ class ChangeReader:
         """Returns which values are placeholders, for each column that has any."""
         return placeholders_in(rows, [field.name for field in self.fields])
 
+    def has_placeholder(self, rows: pa.Table) -> pa.Array:
+        """Returns true for each row that has one in any column."""
+        return reduce(pc.or_, self.placeholders_in(rows).values(), pa.repeat(False, len(rows)))
+
     def _with_errors(self, rows: pa.RecordBatch, raw: pa.RecordBatch, operations: pa.Array) -> pa.RecordBatch:
         """Makes the records bad that no table can be changed by."""
         prefix = self.decoder.prefix
         has_value = pc.invert(rows[f"{prefix}deleted"])
         is_unknown = pc.and_(has_value, pc.invert(pc.is_in(operations, _OPERATIONS)))
-        lacks_row = pc.and_(pc.is_in(operations, _WITH_ROW), _struct(rows, "after").is_null())
+        lacks_row = pc.and_(pc.is_in(operations, _WITH_ROW), _struct(rows.to_struct_array(), "after").is_null())
         lacks_key = pc.and_(raw["_key"].is_null(), pc.not_equal(operations, "t"))
         problems = pc.coalesce(
             rows[f"{prefix}error"],
@@ -127,40 +144,46 @@ class ChangeReader:
         return _with_column(rows, f"{prefix}value", pc.if_else(problems.is_valid(), raw["_value"], None))
 
     def _old_keys(self, raw: pa.RecordBatch) -> pa.Array:
-        headers = last_header(raw, OLD_KEY_HEADER)
+        headers = last_header(raw, _OLD_KEY_HEADER)
         if headers.null_count == len(headers):
             return headers
         ids = [None if header is None else id_in_header(self.decoder.key, header) for header in headers.to_pylist()]
         return pa.array(ids, pa.binary())
 
     def _unwrapped(self, rows: pa.RecordBatch) -> pa.RecordBatch:
-        columns = _struct(rows, "after").flatten()
+        columns = _struct(rows.to_struct_array(), "after").flatten()
         if len(columns) < len(self.fields):
-            extras = [None if text is None else self._extra_of_row(text) for text in rows[EXTRA.name].to_pylist()]
+            extras = [None if text is None else self._extra_of_row(text) for text in rows[self._extra].to_pylist()]
             columns.append(pa.array(extras, pa.string()))
         return pa.RecordBatch.from_arrays([*columns, *(rows[field.name] for field in self._own)], schema=self.schema)
 
     def _extra_of_row(self, extra_of_envelope: str) -> str | None:
-        extra = parse(extra_of_envelope.encode()).get("after")
+        extra = parse(extra_of_envelope.encode())
+        extra = extra.get("after") if isinstance(extra, dict) else None
         if isinstance(extra, dict) and self._selected is not None:
             extra = {name: value for name, value in extra.items() if name in self._selected}
         return dump(extra) if extra else None
 
 
-def _struct(rows: pa.RecordBatch, name: str) -> pa.StructArray:
-    """Returns a column of structs. Plain JSON has none for a field that was always null."""
-    is_struct = name in rows.column_names and pa.types.is_struct(rows[name].type)
-    return rows[name] if is_struct else pa.nulls(len(rows), pa.struct([]))
+def _column_for(columns: pa.StructType, source: str, has_type: Callable[[pa.DataType], bool]) -> pa.Field | None:
+    """Returns the first column of a field with such a type. One stray record may have taken the field's own name."""
+    return next((column for column in columns if source_of(column) == source and has_type(column.type)), None)
 
 
-def _field(rows: pa.RecordBatch, *path: str, kind: pa.DataType) -> pa.Array:
-    """Returns the field at the end of a path, or nulls if there is none of this type."""
-    values = rows.to_struct_array()
-    for name in path:
-        if not pa.types.is_struct(values.type) or name not in values.type.names:
-            return pa.nulls(len(rows), kind)
-        values = pc.struct_field(values, [values.type.get_field_index(name)])
-    return values if values.type == kind else pa.nulls(len(rows), kind)
+def _struct(values: pa.StructArray, source: str) -> pa.StructArray:
+    """Returns a field of structs. Plain JSON has no column for one that was always null."""
+    return _values_of(values, _column_for(values.type, source, pa.types.is_struct), pa.struct([]))
+
+
+def _field(values: pa.StructArray, source: str, kind: pa.DataType) -> pa.Array:
+    """Returns a field of scalars, or nulls if there is none of this type."""
+    return _values_of(values, _column_for(values.type, source, kind.equals), kind)
+
+
+def _values_of(values: pa.StructArray, column: pa.Field | None, default_type: pa.DataType) -> pa.Array:
+    if column is None:
+        return pa.nulls(len(values), default_type)
+    return pc.struct_field(values, [values.type.get_field_index(column.name)])
 
 
 def _with_column(rows: pa.RecordBatch, name: str, values: pa.Array) -> pa.RecordBatch:

@@ -139,6 +139,8 @@ def _array(item: _Place, path: str) -> _Place:
 
 def _map(key: _Place, value: _Place, schema: dict[str, Any], path: str) -> _Place:
     """Returns the place of a map, which is an object if its keys are strings, and otherwise a list of pairs."""
+    if pa.types.is_nested(key.type):
+        raise InvalidSchemaError(f"{path} must have keys that are scalars")
     if schema["keys"]["type"] == "string":
         part = Part(path, "map", pa.map_(pa.string(), value.part.type), {"item": value.part})
     else:
@@ -149,9 +151,7 @@ def _map(key: _Place, value: _Place, schema: dict[str, Any], path: str) -> _Plac
     def convert(maps: pa.ListArray) -> pa.Array:
         keys, values = maps.values.flatten()
         require(not keys.null_count, f"{path} has a key that is null")
-        is_checked = not pa.types.is_nested(keys.type)
-        lists = pa.ListArray.from_arrays(maps.offsets, keys)
-        require(not (is_checked and has_repeated_keys(lists, keys)), f"{path} has a key twice")
+        require(not has_repeated_keys(pa.ListArray.from_arrays(maps.offsets, keys), keys), f"{path} has a key twice")
         return pa.MapArray.from_arrays(maps.offsets, key.convert(keys), value.convert(values), mask=maps.is_null())
 
     return _Place(part, pa.map_(key.type, value.type), convert)

@@ -20,6 +20,8 @@ from .casts import cast, require
 DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 _TEXT_DIGITS_MAX: Final = 150_000  # a little more than PostgreSQL's numeric can have
+_SCALE_MAX: Final = 1000  # that of PostgreSQL's numeric(p, s)
+_ADDED_ZEROS_MAX: Final = 100
 _POSTGRESQL_DAYS: Final = (-2_440_588, 2_145_042_905)
 """Its first and last date. Debezium sends infinity as a day beyond them."""
 _FINITE_TIMESTAMPS: Final = (-92 * 10**17, 92 * 10**17)
@@ -127,6 +129,8 @@ def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
         precision = int(parameters.get("connect.decimal.precision", _DIGITS_MAX))
     except (KeyError, ValueError, TypeError, ArithmeticError):
         return None
+    if precision <= 0 or abs(scale) > _SCALE_MAX:
+        return None
     digits = max(precision, scale) - min(scale, 0)  # PostgreSQL also has numeric(3, 5) and numeric(3, -2)
     arrow_type = pa.decimal128(digits, max(scale, 0)) if 0 < digits <= _DIGITS_MAX else pa.string()
 
@@ -148,10 +152,11 @@ def _as_decimal128(unscaled: int) -> bytes:
 
 
 def _text_of(data: bytes, scale: int) -> str:
-    """Returns a decimal's digits, without an exponent."""
-    require(abs(scale) + 2 * len(data) <= _TEXT_DIGITS_MAX, "a decimal has too many digits")
+    """Returns a decimal's digits. It has an exponent only if a few bytes would otherwise become a long text."""
+    require(2 * len(data) <= _TEXT_DIGITS_MAX, "a decimal has too many digits")
     sign, digits, _ = Decimal(int.from_bytes(data, signed=True)).as_tuple()
-    return f"{Decimal((sign, digits, -scale)):f}"
+    number = Decimal((sign, digits, -scale))
+    return f"{number:f}" if max(-scale, scale - len(digits)) <= _ADDED_ZEROS_MAX else str(number)
 
 
 def unscaled_bytes(number: Decimal, scale: int) -> bytes:
@@ -159,7 +164,7 @@ def unscaled_bytes(number: Decimal, scale: int) -> bytes:
 
     :raises InvalidRecordError: it has more digits after the point
     """
-    is_usual = number.is_finite() and abs(number.adjusted()) + abs(scale) <= _TEXT_DIGITS_MAX
+    is_usual = number.is_finite() and max(abs(number.adjusted()), abs(scale)) <= _SCALE_MAX
     require(is_usual, "a decimal is not finite, or has too many digits")
     numerator, denominator = number.as_integer_ratio()
     unscaled, rest = divmod(numerator * 10 ** max(scale, 0), denominator * 10 ** max(-scale, 0))

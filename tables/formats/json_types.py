@@ -59,6 +59,11 @@ class Part:
         return [self, *(part for child in self.children.values() for part in child.walk())]
 
 
+def is_json_text(column: pa.Field) -> bool:
+    """Returns True for a column of strings that are JSON."""
+    return bool(TEXT.items() <= (column.metadata or {}).items())
+
+
 def root_part(root: Node, name: str, parts_max: int) -> Part:
     """Returns the part for a whole record.
 
@@ -174,7 +179,7 @@ def json_schema_of(column: pa.Field, path: str, depth: int = 0) -> dict[str, Any
     """
     arrow_type = column.type.value_type if pa.types.is_dictionary(column.type) else column.type
     schema: dict[str, Any]
-    if pa.types.is_null(arrow_type) or TEXT.items() <= (column.metadata or {}).items():
+    if pa.types.is_null(arrow_type) or is_json_text(column):
         return {}
     if pa.types.is_nested(arrow_type) and depth >= DEPTH_MAX:
         raise InvalidSchemaError(f"{path} is nested more than {DEPTH_MAX} levels deep")

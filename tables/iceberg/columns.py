@@ -13,9 +13,9 @@ import pyarrow.compute as pc
 from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.schema import Schema, make_compatible_name
 
-from ..formats.casts import LISTS, lists_of, type_name
+from ..formats.casts import LISTS, has_repeated_keys, lists_of, type_name
 from ..sources import source_of, with_source
-from ..versions import widened
+from ..versions import widened, widened_exactly
 
 _MICROSECONDS: Final = range(-62_135_596_800 * 10**6, 253_402_300_800 * 10**6)
 """The years 1 to 9999. pyiceberg computes a file's statistics with Python's datetime, which has no others."""
@@ -99,7 +99,7 @@ def wider_columns(fields: pa.Schema, columns: pa.Schema) -> dict[str, pa.DataTyp
         source = source_of(field)
         if field.name not in columns.names and source in columns.names and source in fields.names:
             own_type = fitted(fields.empty_table().select([source]), pa.schema([])).field(0).type
-            if own_type == field.type and (wider_type := widened(columns.field(source).type, field.type)):
+            if own_type == field.type and (wider_type := widened_exactly(columns.field(source).type, field.type)):
                 wider_types[source] = wider_type
     return wider_types
 
@@ -151,6 +151,8 @@ def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
         keys = _fitted(values.keys, None if column is None else column.key_type)
         if column is not None and keys.type == _WIDER.get(column.key_type):  # Iceberg cannot widen keys
             raise _ConflictError
+        if keys.type != values.keys.type and has_repeated_keys(pa.ListArray.from_arrays(values.offsets, keys), keys):
+            raise pa.ArrowInvalid("two keys of a map are the same in Iceberg's type")
         items = _fitted(values.items, None if column is None else column.item_type)
         return pa.MapArray.from_arrays(values.offsets, keys, items, mask=values.is_null())
     items = _fitted(values.values, None if column is None else column.value_type)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -29,33 +30,35 @@ class Pending:
     def __init__(self) -> None:
         self._batches: list[pa.RecordBatch] = []
         self._row_width = 1
+        self.bytes_by_partition: Counter[int] = Counter()
 
     def __len__(self) -> int:
         return sum(map(len, self._batches))
 
     @property
     def is_full(self) -> bool:
-        size_bytes = sum(batch.nbytes for batch in self._batches)
-        return size_bytes >= COMMIT_BYTES or len(self) * self._row_width >= CELLS_MAX
+        return self.bytes_by_partition.total() >= COMMIT_BYTES or len(self) * self._row_width >= CELLS_MAX
 
     def add(self, batch: pa.RecordBatch) -> None:
         self._batches.append(batch)
+        for count in pc.value_counts(batch["_partition"]).to_pylist():
+            self.bytes_by_partition[count["values"]] += batch.nbytes * count["counts"] // len(batch)
 
     def clear(self) -> None:
         self._batches = []
+        self.bytes_by_partition.clear()
 
     def records(self) -> pa.RecordBatch:
         """Returns all records as one batch."""
         self._batches = [pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *self._batches])]
         return self._batches[0]
 
-    def within_limit(
-        self, raw: pa.RecordBatch, decoder: Decoder, begun: Mapping[int, int], reached: dict[int, int]
-    ) -> Part:
+    def within_limit(self, part: Part, decoder: Decoder, begun: Mapping[int, int]) -> Part:
         """Returns as many records as can be decoded at once, taken evenly from the partitions."""
+        raw, reached = part
         self._row_width = decoder.width
         if decoder.count_within_limit(raw) == len(raw):
-            return Part(raw, reached)
+            return part
         mixed = raw.take(pc.sort_indices(pc.subtract(raw["_offset"], _offset_for_each(raw, begun))))
         rest = mixed[decoder.count_within_limit(mixed) :]
         return cut_at(raw, reached, rest["_partition"], rest["_offset"])

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
-from ..changes.reader import NO_KEY, ChangeReader, are_envelopes
+from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, is_event
 from ..decoding import Decoder, KnownColumns, seem_to_name_schemas
 from ..formats.json_types import EXTRA
 from ..selection import columns_named
@@ -127,14 +127,17 @@ class RowMaker:
         )
         return self._decoder
 
-    def rows_of(self, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> Rows:
+    def rows_of(
+        self, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable, changes: Changes | None = None
+    ) -> Rows:
         """Decodes the records. An upsert's table may get wider columns for them.
 
+        :param changes: from `reader.read`, if the caller has them
         :raises SinkError: they are events of a database's table that has no key
         """
         facts = None
         if isinstance(table, UpsertTable):
-            decoded, facts = reader.read(raw)
+            decoded, facts = changes or reader.read(raw)
         else:
             decoded = pa.table(reader.decoder.decode(raw, "keep").rows)
         named = _with_table_names(self._wanted_columns(decoded, raw, reader, table), table)
@@ -152,6 +155,7 @@ class RowMaker:
             problems = pc.coalesce(problems, pc.if_else(is_incomplete, _LACKS_REQUIRED, None))
             rows = rows.set_column(rows.column_names.index(error_column), error_column, problems)
         else:
+            problems = pc.coalesce(problems, _other_forms(raw, decoded, reader, table))
             problems = self._upsert_problems(problems, facts, is_incomplete, table)
             is_rejected = problems.is_valid()
             rows = rows.drop_columns([error_column, f"{table.prefix}deleted"])
@@ -194,6 +198,19 @@ class RowMaker:
             pc.if_else(lacks_key, "an upsert needs a key", None),
             pc.if_else(pc.and_(has_row, is_incomplete), _LACKS_REQUIRED, None),
         )
+
+
+def _other_forms(raw: pa.RecordBatch, decoded: pa.Table, reader: ChangeReader, table: SinkTable) -> pa.Array:
+    """Returns a problem for each record whose form is not that of an upsert's earlier ones, and otherwise null."""
+    problems = pa.nulls(len(raw), pa.string())
+    if any(column.type != pa.binary() for column in _key_columns(table)) and not reader.decoder.key.type.num_fields:
+        problems = pc.if_else(raw["_key"].is_valid(), "the key has no schema, and the table's keys have one", None)
+    if not reader.has_envelopes and are_envelopes(reader.decoder, raw):
+        problem = (
+            "the value is a change event of Debezium, and the table began with other records; choose another table"
+        )
+        problems = pc.coalesce(problems, pc.if_else(is_event(decoded), problem, None))
+    return problems
 
 
 def _properties(reader: ChangeReader, stored: Mapping[str, str]) -> dict[str, str]:

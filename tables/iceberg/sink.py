@@ -31,11 +31,11 @@ from ..selection import checked_names
 from ..source import gaps_in, length_of
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
-from .key_changes import without_waiting
 from .metrics import Progress
-from .pending import Pending
-from .rows import RowMaker, RowOptions
+from .pending import COMMIT_BYTES, Part, Pending
+from .rows import RowMaker, RowOptions, Rows
 from .tables import SinkTables
+from .waiting import without_waiting
 
 logger = logging.getLogger(__name__)
 
@@ -146,6 +146,8 @@ class Sink(ConsumerRebalanceListener):
         self._pending = Pending()
         self._begun: dict[int, int] = {}
         self._reached: dict[int, int] = {}
+        self._ends: dict[int, int] = {}  # as they were at the last rewind
+        self._reads_evenly = False
         self._due_s = 0.0
         self._must_rewind = True
         self._is_running = False
@@ -247,7 +249,7 @@ class Sink(ConsumerRebalanceListener):
 
     def _step(self) -> None:
         """Commits if that is due, and then polls once."""
-        if self._must_rewind or self._pending.is_full or time.monotonic() >= self._due_s:
+        if self._must_rewind or self._has_enough() or time.monotonic() >= self._due_s:
             self._commit()
         if self._must_rewind:
             self._rewind()
@@ -267,6 +269,21 @@ class Sink(ConsumerRebalanceListener):
             starts = self._source.beginning_offsets(self._names(self._reached)).items()
             if was_placed and all(start <= self._reached[name.partition] for name, start in starts):
                 raise SinkError(f"{self._topic} has lost records that were already read: {error}") from error
+
+    def _has_enough(self) -> bool:
+        """Returns True if the pending records are enough for a commit.
+
+        While some wait for other partitions, each partition is paused once it has its share of the commit. Otherwise
+        one with a long backlog could fill every commit with records that must wait.
+        """
+        if not self._reads_evenly:
+            return self._pending.is_full
+        share_bytes = COMMIT_BYTES // max(1, len(self._reached))
+        sizes = self._pending.bytes_by_partition
+        with_share = {partition for partition in self._reached if sizes[partition] >= share_bytes}
+        self._source.pause(*self._names(with_share))
+        at_end = {partition for partition, offset in self._reached.items() if offset >= self._ends[partition]}
+        return bool(with_share) and with_share | at_end == self._reached.keys()
 
     def _rewind(self) -> None:
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
@@ -292,6 +309,8 @@ class Sink(ConsumerRebalanceListener):
             self._source.seek(name, reached[name.partition])
         self._begun = begun
         self._reached = reached
+        self._ends = {name.partition: end for name, end in ends.items()}
+        self._source.resume(*names)
         self._must_rewind = False
         self._report(stored)
 
@@ -333,21 +352,16 @@ class Sink(ConsumerRebalanceListener):
 
     def _commit_pending(self) -> None:
         """Offers the records and the new offsets to the table. The records are dropped even if the table refuses."""
-        raw = self._pending.records()
-        reached = self._reached
+        part = Part(self._pending.records(), self._reached)
         rows = None
-        partitions = self._partitions()
-        if len(raw):
-            reader = self._row_maker.reader_for(raw, self._table)
-            raw, reached = self._pending.within_limit(raw, reader.decoder, self._begun, reached)
-            if self._upsert:
-                raw, reached = without_waiting(raw, reached, partitions, _now_ms(), self._has_read)
-            rows = self._row_maker.rows_of(raw, reader, self._table) if len(raw) else None
+        if len(part.raw):
+            part, rows = self._first_rows(part)
+        raw, reached = part
 
         moved = {partition: offset for partition, offset in reached.items() if offset != self._begun[partition]}
         if not moved:
             self._stop.wait(_POLL_MS / 1000)  # all must wait
-        elif self._tables.commit(rows, self._begun, moved, partition_count=len(partitions)):
+        elif self._tables.commit(rows, self._begun, moved, partition_count=len(self._partitions())):
             bad_count = 0 if rows is None else rows.bad_count
             self._progress.commits += 1
             self._progress.records += len(raw)
@@ -358,31 +372,42 @@ class Sink(ConsumerRebalanceListener):
             logger.info("Another sink was faster; going on from the table's offsets")
             self._progress.refused_commits += 1
 
-        if reached != self._reached:  # the others are read again
+        if reached != self._reached or self._source.paused():  # the others are read again
             self._must_rewind = True
         self._begun = reached
         self._reached = reached
         self._pending.clear()
 
+    def _first_rows(self, pending: Part) -> tuple[Part, Rows | None]:
+        """Returns the records that the next commit can have, and their rows."""
+        reader = self._row_maker.reader_for(pending.raw, self._table)
+        part = self._pending.within_limit(pending, reader.decoder, self._begun)
+        changes = None
+        if self._upsert:
+            changes = reader.read(part.raw)
+            unfilled = changes.facts.filter(reader.has_placeholder(changes.rows))
+            ready = without_waiting(part, unfilled, _now_ms(), self._has_read)
+            self._reads_evenly = len(ready.raw) < len(part.raw)
+            if self._reads_evenly:
+                part = ready
+                changes = None
+        return part, self._row_maker.rows_of(part.raw, reader, self._table, changes) if len(part.raw) else None
+
     def _partitions(self) -> list[int]:
         return [name.partition for name in partitions_of(self._source, [self._topic], [])]
 
     def _has_read(self, partitions: Collection[int], time_ms: int, reached: Mapping[int, int]) -> bool:
-        """Returns True if no record up to this time comes after `reached`, or after the table's offset.
-
-        In the partitions of other sinks, records with exactly that time do not count, or two could wait for each other.
-        """
-        taken = {**self._table.offsets(), **reached}
+        """Returns True if no record up to this time is at or after its partition's offset in `reached`."""
         names = self._names(partitions)
-        later = self._source.offsets_for_times({name: max(0, time_ms + (name.partition in reached)) for name in names})
+        later = self._source.offsets_for_times(dict.fromkeys(names, max(0, time_ms + 1)))
         needed = self._source.end_offsets(names) | {name: first.offset for name, first in later.items() if first}
-        return all(taken.get(name.partition, 0) >= offset for name, offset in needed.items())
+        return all(reached.get(name.partition, 0) >= offset for name, offset in needed.items())
 
     def _maintain(self) -> None:
         try:
             if self._tables.maintain() and self._upsert:
                 time_ms = _now_ms() - _DELETED_KEYS_KEPT_MS
-                if self._has_read(self._partitions(), time_ms, {}):
+                if self._has_read(self._partitions(), time_ms, self._table.offsets()):
                     self._tables.forget_deleted_keys(time_ms)
         except Exception as error:  # noqa: BLE001 - the records are more important
             self._progress.failures += 1

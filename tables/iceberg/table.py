@@ -29,6 +29,8 @@ from .change import DAY_PARTITION, Change, commit
 from .columns import arrow_columns
 from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
 
+REWRITTEN_AT: Final = "klamm.rewritten.sequence-number"
+"""A property: the snapshot in which a column was replaced. The files of earlier ones lack the new column."""
 _OFFSET: Final = "klamm.offset."
 _TOPIC_ID: Final = "klamm.topic-id"
 _PROPERTIES: Final = {
@@ -130,8 +132,11 @@ class SinkTable:
         """Returns the offsets of the newest snapshot that has any, or else those in the table's properties."""
         self._check_settings()
         metadata = self.iceberg.metadata
+        current = metadata.current_snapshot()
+        if current and current.sequence_number < int(metadata.properties.get(REWRITTEN_AT, 0)):
+            raise SinkError(f"{self.name} was rolled back to before a column got a wider type; choose a later snapshot")
         oldest = 0
-        for snapshot in ancestors_of(metadata.current_snapshot(), metadata):
+        for snapshot in ancestors_of(current, metadata):
             if has_offsets(snapshot):
                 return {int(partition): offset for partition, offset in json.loads(snapshot.summary[OFFSETS]).items()}
             oldest = snapshot.sequence_number

@@ -18,7 +18,7 @@ from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, p
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, wider_columns
-from .table import SinkTable, Staged
+from .table import REWRITTEN_AT, SinkTable, Staged
 
 logger = logging.getLogger(__name__)
 
@@ -104,6 +104,7 @@ class UpsertTable(SinkTable):
         files = [file for task in tasks for file in change.write(conformed(reader.read([task]), columns))]
         old_files = {file for task in tasks for file in (task.file, *task.delete_files)}
         change.snapshot(files, old_files, self._summary(self._offsets()))
+        change.set_properties({REWRITTEN_AT: str(change.table_metadata.last_sequence_number)})
         return True
 
 

@@ -69,7 +69,7 @@ class Database:
         self._time_ms += chance.randrange(2) if self._form != "flattened" else 1  # envelopes have an LSN for ties
         key = chance.randrange(8)
         free_keys = sorted(set(range(8)) - self.rows.keys())
-        action = chance.choices(["update", "delete", "move", "truncate", "alter"], [10, 2, 5, 0.3, 0.3])[0]
+        action = chance.choices(["update", "delete", "move", "truncate", "alter"], [10, 2, 5, 0.3, 1])[0]
         if key not in self.rows:
             self._write("c", key, self._new_values(LARGE_COLUMNS))
         elif action == "delete":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -13,8 +14,8 @@ from harness.samples import run_python, run_shell, sample
 from harness.sink_lake import raw_batch
 from klamm.client import Admin, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
-from klamm.tables import sink
-from klamm.tables.iceberg import key_changes
+from klamm.tables import sink, source
+from klamm.tables.iceberg import waiting
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -46,16 +47,18 @@ def test_a_sink_whose_commits_are_small_waits_for_the_other_half_of_a_changed_ke
     database = Database("schemas", partition_count=3, chance=Random(5))
     for _ in range(150):
         database.change_at_random()
-    with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
+    with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers, batch_size=4000) as producer:
         admin.create_topics([NewTopic("moves", 3, 1, topic_configs={"retention.ms": "-1"})])
         for record, row in zip(database.records, raw_batch(database.records).to_pylist(), strict=True):
             place = {"partition": record.partition, "timestamp_ms": record.time_ms}
             producer.send("moves", row["_value"], row["_key"], list(record.headers), **place)
 
     cuts = []
-    cut_at = key_changes.cut_at  # type: ignore[attr-defined]
-    monkeypatch.setattr(key_changes, "cut_at", lambda *given: cuts.append(len(given[-1])) or cut_at(*given))
-    monkeypatch.setattr("klamm.tables.decoding.CELLS_MAX", 1000)
+    cut_at = waiting.cut_at  # type: ignore[attr-defined]
+    monkeypatch.setattr(waiting, "cut_at", lambda *given: cuts.append(len(given[-1])) or cut_at(*given))
+    for module in ("pending", "sink"):
+        monkeypatch.setattr(importlib.import_module(f"klamm.tables.iceberg.{module}"), "COMMIT_BYTES", 60_000)
+    monkeypatch.setitem(source._DEFAULTS, "max_poll_records", 10)
     progress = sink("moves", tmp_path, upsert=True, until_end=True, bootstrap_servers=servers)
     assert any(cuts)
     assert (progress.records, progress.bad_records, progress.lost_values) == (len(database.records), 0, 0)

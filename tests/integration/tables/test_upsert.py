@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from decimal import Decimal
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import pyarrow as pa
 import pytest
 from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
 from harness.sink_lake import Record, SinkLake, raw_batch
+from klamm.tables.changes.reader import ChangeReader, are_envelopes
+from klamm.tables.decoding import Decoder
 from klamm.tables.iceberg import SinkError, upkeep
-from klamm.tables.iceberg.key_changes import without_waiting
+from klamm.tables.iceberg.pending import Part
+from klamm.tables.iceberg.waiting import without_waiting
 
 pytestmark = pytest.mark.full
 
@@ -24,12 +28,23 @@ def row(key: int, count: int | None, **options: Any) -> Record:
     return Record(None if count is None else {"id": key, "count": count}, key=b"%d" % key, **options)
 
 
+def unfilled_in(raw: pa.RecordBatch) -> pa.Table:
+    decoder = Decoder("t", None, sample=raw)
+    reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=True)
+    rows, facts = reader.read(raw)
+    return facts.filter(reader.has_placeholder(rows))
+
+
+def event(operation: str, key: int, **after: Any) -> dict[str, Any]:
+    return {"before": None, "after": None if operation == "d" else {"id": key, **after}, "source": {}, "op": operation}
+
+
 def copy_at_random(records: list[Record], lake: SinkLake, partition_count: int, chance: Random) -> None:
     """Commits the records as a sink does that reads the partitions at different speeds."""
     logs = [[record for record in records if record.partition == number] for number in range(partition_count)]
     offsets = dict.fromkeys(range(partition_count), 0)
 
-    def has_read(partitions: set[int], time_ms: int, reached: Mapping[int, int]) -> bool:
+    def has_read(partitions: Collection[int], time_ms: int, reached: Mapping[int, int]) -> bool:
         return all(record.time_ms > time_ms for number in partitions for record in logs[number][reached[number] :])
 
     while sum(offsets.values()) < len(records):
@@ -38,7 +53,7 @@ def copy_at_random(records: list[Record], lake: SinkLake, partition_count: int, 
             continue
         counts = Counter(offsets)
         raw = raw_batch([record for part in polled.values() for record in part], counts)
-        _, reached = without_waiting(raw, dict(counts), range(partition_count), LATER_MS, has_read)
+        _, reached = without_waiting(Part(raw, dict(counts)), unfilled_in(raw), LATER_MS, has_read)
         if reached != offsets:
             lake.commit(
                 *(record for number, log in enumerate(logs) for record in log[offsets[number] : reached[number]])
@@ -141,6 +156,7 @@ def test_a_wider_type_rewrites_its_column_once(tmp_path: Path) -> None:
     lake = SinkLake(tmp_path, upsert=True)
     lake.commit(priced(1, 1.25, 10, 2), priced(2, 2, 10, 2))
     lake.commit(priced(2, 2.5, 10, 2))
+    before = lake.table().current_snapshot().snapshot_id
     lake.commit(priced(3, 0.0001, 12, 4))
     lake.commit(priced(4, 4, 10, 2))
     assert lake.field_names() == ["price", "id"]
@@ -149,6 +165,10 @@ def test_a_wider_type_rewrites_its_column_once(tmp_path: Path) -> None:
         sum("deleted-data-files" in snapshot.summary.additional_properties for snapshot in lake.table().snapshots())
         == 1
     )
+
+    lake.table().manage_snapshots().rollback_to_snapshot(before).commit()
+    with pytest.raises(SinkError, match="rolled back"):
+        lake.commit(priced(3, 0.0001, 12, 4))
 
 
 def test_a_value_that_is_gone_is_null_and_counted(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -159,19 +179,59 @@ def test_a_value_that_is_gone_is_null_and_counted(tmp_path: Path, caplog: pytest
 
 
 def test_envelopes_need_keys(tmp_path: Path) -> None:
-    event = {"before": None, "after": {"id": 1}, "source": {}, "op": "c"}
     lake = SinkLake(tmp_path, upsert=True)
     with pytest.raises(SinkError, match="primary key"):
-        lake.commit(event)
-    lake.commit(Record(event, key=b"1"))
-    lake.commit(event, Record({"id": 2}, key=b"2"))
+        lake.commit(event("c", 1))
+    lake.commit(Record(event("c", 1), key=b"1"))
+    lake.commit(event("c", 1), Record({"id": 2}, key=b"2"))
     assert (lake.read("id"), lake.bad_count) == ([(1,)], 2)
 
 
-def test_a_change_of_key_waits_for_a_delete_that_may_be_on_its_way() -> None:
+@pytest.mark.parametrize(
+    "stray",
+    [
+        Record({"op": 1, "after": "text", "source": 1}, key=b"9"),
+        Record(with_schema(struct(field("after", "string"), field("_extra", "string")), {"_extra": "x"}), key=b"9"),
+        Record(with_schema(struct(field("m", "map", keys=struct(field("a", "int8")), values=struct())), {}), key=b"9"),
+        Record(b"junk", key=b"9", headers=[("__debezium.oldkey", b"[" * 420 + b"]" * 420)]),
+    ],
+    ids=range(4),
+)
+def test_a_stray_record_does_not_keep_the_changes_of_its_commit_out(tmp_path: Path, stray: Record) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(stray, *(Record(event("c", key), key=b"%d" % key) for key in (1, 2)))
+    lake.commit(stray, Record(event("d", 1), key=b"1"), Record(event("c", 3), key=b"3"))
+    assert (lake.read("id"), lake.bad_count) == ([(2,), (3,)], 2)
+
+
+def test_a_record_with_doubles_changes_no_key_and_no_integer(tmp_path: Path) -> None:
+    def typed(kind: str, key: float, number: float) -> Record:
+        return Record(*(with_schema(struct(field("n", kind)), {"n": value}) for value in (number, key)))
+
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(typed("int64", 12345678901234, 1))
+    lake.commit(typed("double", 0.5, 0.5), typed("int64", 12345678901234, 2**53 + 1))
+    assert (lake.read("n"), lake.bad_count) == ([(None,), (2**53 + 1,)], 0)
+
+
+def test_records_in_another_form_than_the_tables_are_bad(tmp_path: Path) -> None:
+    key = with_schema(struct(field("id", "int32")), {"id": 1})
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(Record({"hello": 1}, key))
+    lake.commit(Record(event("d", 1), key))
+    lake.commit(Record({"hello": 2}, key=b"no schema"))
+    assert (lake.read("hello"), lake.bad_count) == ([(1,)], 2)
+
+
+def test_a_placeholder_waits_for_the_other_partitions_and_a_new_key_for_its_delete() -> None:
+    def offsets(now_ms: int, *, has_read: bool, headers: Any = ()) -> dict[int, int]:
+        unfilled = Record({"text": PLACEHOLDER}, b"2", time_ms=LATER_MS, headers=headers)
+        raw = raw_batch([row(3, 0), unfilled, row(4, 0), row(5, 0, partition=1)])
+        part = without_waiting(Part(raw, {0: 3, 1: 1}), unfilled_in(raw), now_ms, lambda *_: has_read)
+        assert len(part.raw) == sum(part.reached.values())
+        return part.reached
+
     header = [("__debezium.oldkey", b'{"id":1}')]
-    raw = raw_batch([row(3, 0), row(2, 0, time_ms=LATER_MS, headers=header), row(4, 0), row(5, 0, partition=1)])
-    reached = {0: 3, 1: 1}
-    for now_ms, partitions, expected in ((LATER_MS, 2, 1), (2 * LATER_MS, 2, 3), (0, 2, 3), (LATER_MS, 1, 3)):
-        part = without_waiting(raw, reached, range(partitions), now_ms, lambda *_: True)
-        assert (part.reached, len(part.raw)) == ({0: expected, 1: 1}, expected + 1)
+    assert offsets(LATER_MS, has_read=False) == offsets(LATER_MS, has_read=True, headers=header) == {0: 1, 1: 1}
+    assert offsets(LATER_MS, has_read=True) == offsets(2 * LATER_MS, has_read=True, headers=header) == {0: 3, 1: 1}
+    assert offsets(0, has_read=False) == {0: 3, 1: 1}, "a record from the future must not stop its partition"

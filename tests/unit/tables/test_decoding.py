@@ -148,7 +148,7 @@ def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> 
     new = registry.add(head + fillers + "message B { int64 new = 1; bool more = 2; }", kind="PROTOBUF")
     first, far = frame(old, b"\2\2\x08\5"), frame(new, b"\2\x8e\1\x08\6")
     decoder = Decoder("t", registry, sample=raw(first))
-    assert decoder.schema.names == ["new", "_unknown", "more", *OWN]
+    assert decoder.schema.names == ["new", "more", "_unknown", *OWN]
     batch = raw(far, frame(old, b"\x08\5"), first, frame(old, b""), frame(old, b"\0\x0a\1z"), frame(old, b"\2\x7e"))
     assert [row[0] for row in rows(decoder, batch, "new")] == [6, None, 5, None, None, None]
     assert rows(Decoder("t", registry, sample=batch), batch, "new", "a")[4] == (None, "z")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import date
 from random import Random
 from typing import Any
 
@@ -69,6 +70,37 @@ def test_keys_are_compared_by_their_values() -> None:
 def test_a_value_that_is_gone_is_null_and_reported(caplog: pytest.LogCaptureFixture) -> None:
     assert latest([Record(event("u", {"id": 1, "text": PLACEHOLDER}), b"1")], "id", "text") == [(1, None)]
     assert "REPLICA IDENTITY FULL" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("column", "in_key", "in_header"),
+    [
+        (decimal_field("id", 10, 2), "BNI=", b"12.34"),
+        (field("id", "bytes"), "/w==", b'"/w=="'),
+        (field("id", "int32", name_="io.debezium.time.Date"), -5, b"-5"),
+        (
+            field("id", "string", name_="io.debezium.time.ZonedTimestamp"),
+            "2026-01-01T00:00:00Z",
+            b'"2026-01-01T00:00:00Z"',
+        ),
+    ],
+    ids=["decimal", "bytes", "date", "time"],
+)
+def test_the_old_key_is_found_by_its_header(column: Any, in_key: Any, in_header: bytes) -> None:
+    old_key, new_key = (with_schema(struct(column), {"id": value}) for value in (in_key, None))
+    header = [("__debezium.oldkey", b'{"id":%s}' % in_header)]
+    records = [
+        Record({"text": "long"}, old_key),
+        Record(None, old_key),
+        Record({"text": PLACEHOLDER}, new_key, 0, 0, header),
+    ]
+    assert latest(records, "text") == [("long",)]
+
+
+def test_a_list_of_dates_has_a_placeholder_too() -> None:
+    schema = struct(field("days", "array", items={"type": "int32", "name_": "io.debezium.time.Date"}))
+    records = [Record(with_schema(schema, {"days": days}), b"k") for days in ([0], list(PLACEHOLDER.encode()))]
+    assert latest(records, "days") == [([date(1970, 1, 1)],)]
 
 
 def test_envelopes_can_be_kept() -> None:

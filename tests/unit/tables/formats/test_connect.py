@@ -26,6 +26,8 @@ DECIMAL = "org.apache.kafka.connect.data.Decimal"
 LOGICAL_VALUES = [
     (TIME + "Date", "int32", {}, 19782, date(2024, 2, 29)),
     (TIME + "Date", "int32", {}, 2146033979, date.max),
+    (TIME + "Date", "int32", {}, -2147472691, date.min),
+    (TIME + "Timestamp", "int64", {}, -9223372036832400000, datetime.min),
     (TIME + "Time", "int32", {}, 86_400_000, time(23, 59, 59, 999_000)),
     (TIME + "MicroTime", "int64", {}, 86_400 * 10**6, time.max),
     (TIME + "MicroTime", "int64", {}, 1, time(0, 0, 0, 1)),
@@ -91,6 +93,7 @@ def test_a_bare_numeric_is_exact_text() -> None:
     numeric = field("x", "struct", name_="io.debezium.data.VariableScaleDecimal", fields=parts)
     unscaled = base64.b64encode((10**40 + 1).to_bytes(20)).decode()
     assert value_of(numeric, {"scale": 50, "value": unscaled}) == "0.0000000001" + "0" * 39 + "1"
+    assert value_of(numeric, {"scale": 149_000, "value": "AQ=="}) == "1E-149000"
     assert value_of(numeric, None) is None
 
 
