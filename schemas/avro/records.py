@@ -18,6 +18,7 @@ from fastavro.io.binary_decoder import BinaryDecoder
 from fastavro.io.binary_encoder import BinaryEncoder
 
 from ..schema import InvalidRecordError
+from .bare_bytes import from_avro, to_avro
 from .model import INTEGERS, NO_DEFAULT, Type, is_default_of
 from .printer import text_of
 from .scalars import expectation, json_of, notation, raw_of, shown
@@ -43,6 +44,7 @@ class AvroCodec:
 
         :raises InvalidRecordError: the data does not fit, or there is more of it than the schema says
         """
+        data = to_avro(data, self._schema)
         value, end, _ = self.decode_at(data, 0, len(data) + EMPTY_ITEMS_MAX)
         if end < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
@@ -69,7 +71,7 @@ class AvroCodec:
         self.decode(data)  # its errors name the field
         try:
             self._for_fastavro = self._for_fastavro or fastavro.parse_schema(json.loads(text_of(self._schema)))
-            return fastavro.schemaless_reader(BytesIO(data), self._for_fastavro, None)
+            return fastavro.schemaless_reader(BytesIO(to_avro(data, self._schema)), self._for_fastavro, None)
         except (ValueError, ArithmeticError, fastavro.schema.SchemaParseException) as error:
             raise InvalidRecordError(f"fastavro cannot read it: {error}") from None
 
@@ -79,9 +81,10 @@ class AvroCodec:
 
     def _encode(self, value: Any, form: _Form) -> bytes:
         try:
-            return _encoded(value, self._schema, self._schema.root_path, form=form)
+            encoded = _encoded(value, self._schema, self._schema.root_path, form=form)
         except RecursionError:
             raise InvalidRecordError("it is nested too deeply") from None
+        return from_avro(encoded, self._schema)
 
 
 class _Reader:

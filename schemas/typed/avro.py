@@ -18,6 +18,7 @@ import fastavro
 
 from ...client.serialization.models.comparison import fields_of
 from ...client.serialization.models.model import DataModel, check_unchanged
+from ..avro.bare_bytes import from_avro, to_avro
 from ..avro.model import INTEGERS, Type
 from ..avro.parser import parse
 from ..avro.printer import text_of
@@ -58,20 +59,22 @@ class AvroEvents:
         stream = BytesIO()
         try:
             fastavro.schemaless_writer(stream, self._parsed, content)
+            data = from_avro(stream.getvalue(), self._root)
             if reads_back:
-                check_unchanged(value, self.decode(stream.getvalue()))
+                check_unchanged(value, self.decode(data))
             elif model.may_change_values():
                 check_unchanged(value, model.from_python(content))
         except Exception:
             self._strict_codec.encode_python(content)  # raises a better error, if it finds the reason
             raise
         self._is_first = False
-        return stream.getvalue()
+        return data
 
     def decode(self, data: bytes) -> Any:
         """Reads a value, and lets its type validate it."""
         if self._needs_limits:
             self._strict_codec.decode(data)
+        data = to_avro(data, self._root)
         stream = BytesIO(data)
         content = fastavro.schemaless_reader(stream, self._parsed, self._parsed_for_reader)
         if stream.tell() < len(data):

@@ -29,8 +29,9 @@ class BadRecordsError(InvalidRecordError):
 class Columns(Protocol):
     """Converts the records of one schema. Their data are the bytes after the schema's id and Protobuf's indexes."""
 
-    type: pa.DataType
-    """A struct for a record, a message or an object. Fields are nullable at any depth. It has no Arrow unions."""
+    @property
+    def type(self) -> pa.DataType:
+        """A struct for a record, a message or an object. Fields are nullable at any depth. It has no Arrow unions."""
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         """Returns one item of `type` for each item of `data`, which has no nulls and may be a slice.

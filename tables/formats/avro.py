@@ -20,12 +20,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...proto.records.scan import write_varint
+from ...schemas.avro.bare_bytes import is_bare
 from ...schemas.avro.model import NO_DEFAULT, Type
 from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from . import ALIASES, BadRecordsError
+from . import ALIASES, BadRecordsError, Columns
+from .avro_bytes import BareBytes
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
 from .connect_types import LogicalType, logical_type
@@ -81,7 +83,7 @@ _WIDER: Final = {
 """For each type that Avro lacks, the type in which its values are written."""
 
 
-def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
+def columns(schema: Schema, message: Sequence[int] = (0,)) -> Columns:
     """Returns the converter for a schema's records. Avro has no `message`.
 
     :raises InvalidSchemaError: the schema cannot be used
@@ -89,7 +91,8 @@ def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
     root = parse(schema).root
     for depth in _DEPTHS:
         with suppress(InvalidSchemaError):
-            return _column(root, root.root_path, (), depth, iter(range(1, _COLUMNS_MAX)))
+            column = _column(root, root.root_path, (), depth, iter(range(1, _COLUMNS_MAX)))
+            return BareBytes(root, column) if is_bare(root) else column
     raise InvalidSchemaError(f"the schema has more than {_COLUMNS_MAX} fields")
 
 

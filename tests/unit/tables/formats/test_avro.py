@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from klamm.proto.records.scan import write_varint
 from klamm.schemas import avro
+from klamm.schemas.avro.bare_bytes import from_avro
 from klamm.schemas.avro.model import Type
 from klamm.schemas.avro.parser import parse
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema
@@ -84,7 +85,7 @@ def test_types(node: Any, arrow_type: pa.DataType, values: list[Any], expected: 
     records = []
     for value in values:
         fastavro.schemaless_writer(stream := BytesIO(), node, value)
-        records.append(stream.getvalue())
+        records.append(from_avro(stream.getvalue(), parse(schema_of(node)).root))
     decoded = decode(schema_of(node), records)
     assert (decoded.type, decoded.to_pylist()) == (arrow_type, expected or values)
     assert columns(schema_of(node)).encode(decoded) == records
@@ -122,13 +123,13 @@ def test_aliases_are_in_the_metadata() -> None:
     ("node", "data"),
     [
         *(("string", each) for each in (b"", b"\x02\xff", b"\x06\xed\xa0\x80", b"\x04a", b"\x01", b"\0\0")),
-        ("bytes", write_varint(2**63 - 1)),
+        (record(a="bytes"), write_varint(2**63 - 1)),
         *(("long", each) for each in (b"\x80", b"\xff" * 9 + b"\x02", b"\x80" * 10 + b"\0")),
         ("int", write_varint(2**31)),
         ("boolean", b"\x02"),
         ("double", b"1234567"),
         *((node, write_varint(index)) for node in (ENUM, ["null", "int"], []) for index in (-1, 2)),
-        *((CENTS, write_varint(size) + b"\x7f" * size) for size in (2, 17)),
+        *((record(a=CENTS), write_varint(size) + b"\x7f" * size) for size in (2, 17)),
         *((logical("int", "time-millis"), write_varint(each)) for each in (-1, 86_400_000)),
         *((array("null"), write_varint(count) + b"\0\0") for count in (2**40, -(2**63))),
         (array(array(record())), write_varint(3) + (write_varint(50_000) + b"\0") * 3 + b"\0"),
