@@ -36,6 +36,7 @@ from .chosen_registry import RegistryUrl, known_registry, required_registry
 from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
 from .terminal.output import (
     BootstrapServers,
+    SayOnStderr,
     client_errors,
     confirm,
     connected_admin,
@@ -73,17 +74,12 @@ class _Outcome:
         self.first_failure = min(self.first_failure or failure, failure)
 
 
-class _SayOnStderr(logging.Handler):
-    def emit(self, record: logging.LogRecord) -> None:
-        say(record.getMessage(), sys.stderr)
-
-
 @contextmanager
 def _explained_waits() -> Iterator[None]:
     """Explains on standard error why records wait."""
     from ..client.produce.wait_log import logger  # imported late, like the producer
 
-    handler = _SayOnStderr()
+    handler = SayOnStderr()
     level = logger.level
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)

@@ -15,6 +15,7 @@ from ..schemas.export import export_registry, parse_export
 from ..schemas.importing import import_registry
 from ..schemas.record_decoder import Misfit, verify_topic
 from ..schemas.registry_client import RegistryClient, expected_shape, path_of, printable
+from ..schemas.rules import describe, rules_in
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.schema import LEVELS, SchemaType
 from ..schemas.text_diff import readable_text
@@ -72,7 +73,7 @@ def show(
     registry_url: RegistryUrl = None,
     as_json: Json = False,
 ) -> None:
-    """Print a schema. Its version, id and references go to standard error."""
+    """Print a schema. Its version, id, references and rules go to standard error."""
     if (schema_id is None and subject is None) or (schema_id is not None and version is not None):
         raise typer.BadParameter("name a subject, perhaps with --version, or use --id")
     client = required_registry(context, registry_url)
@@ -95,6 +96,8 @@ def show(
                 printable(f"{reference['name']} is version {reference['version']} of {reference['subject']}"),
                 sys.stderr,
             )
+        for rule in rules_in(document):
+            say(describe(rule), sys.stderr)
         print(printable(readable_text(SchemaType[kind], document["schema"])))
 
 

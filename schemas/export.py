@@ -9,6 +9,8 @@ from typing import Any, Final
 
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of, is_in_context_of, qualified, references_in
+from .rules import rules_in
+from .schema import Rule
 from .subjects import setting_path
 
 _FORMAT: Final = "klamm-schemas-1"
@@ -35,6 +37,18 @@ class Export:
     @property
     def subjects(self) -> set[str]:
         return {version["subject"] for version in self.versions}
+
+    def rules_by_subject(self) -> dict[str, list[Rule]]:
+        """Returns the rules of all versions, also deleted ones, for each subject that has some.
+
+        :raises RegistryError: a rule set has the wrong shape
+        """
+        by_subject: dict[str, list[Rule]] = {}
+        with expected_shape():
+            for version in sorted(self.versions, key=place_of):
+                if rules := rules_in(version):
+                    by_subject.setdefault(version["subject"], []).extend(rules)
+        return by_subject
 
     def to_json(self) -> str:
         content = {name: getattr(self, name) for name in ("highest_ids", "configs", "modes", "versions")}

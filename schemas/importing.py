@@ -16,6 +16,7 @@ from typing import Any, Final
 from .export import Export, export_registry, place_of, referenced_by
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of
+from .rules import keys_warning
 from .schema import PLACEHOLDER, placeholder_text
 from .subjects import delete, setting_path
 
@@ -41,6 +42,11 @@ class Imported:
     """Other differences that the user should know of."""
     seen: tuple[Export, Export] | None = field(default=None, repr=False, compare=False)
     """The source and the target, for the next `copy_registry`."""
+
+    @property
+    def source(self) -> Export:
+        """What the source has. It is empty if there was no source."""
+        return self.seen[0] if self.seen else Export()
 
 
 def copy_registry(
@@ -73,7 +79,11 @@ def import_registry(client: RegistryClient, export: Export, *, force: bool = Fal
         more = [f"and {len(conflicts) - _CONFLICTS_SHOWN} more"] if len(conflicts) > _CONFLICTS_SHOWN else []
         heading = f"nothing was imported, because {client.name} has other schemas; use an empty one"
         raise RegistryError("\n  ".join([heading, *conflicts[:_CONFLICTS_SHOWN], *more]))
-    return _Import(client, export, there, force=force).run()
+    warning = keys_warning(export.rules_by_subject())
+    imported = _Import(client, export, there, force=force).run()
+    if warning:
+        imported.notes.append(warning)
+    return imported
 
 
 def _collisions(export: Export, there: Export) -> Iterator[tuple[str, str]]:

@@ -6,11 +6,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from .registry_client import RegistryClient, RegistryError
-from .resolver import Resolver, get_version
+from .resolver import get_version
+from .rules import check_writable
 from .sandbox import BlockingSandbox, Encoded, Job
 from .schema import Schema
 from .sources import LATEST, SourceOptions, read_source
-from .subjects import Draft, is_open, register
+from .subjects import Draft, check_latest_rules, is_open, register, writable_schema
 from .wire_format import frame
 
 
@@ -42,6 +43,7 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
     `choice` is "latest", an id, or a source, which is registered. None means the latest version if there is one.
 
     :raises RegistryError: there is no such schema, or the registry refuses it
+    :raises InvalidSchemaError: the subject or the schema has a rule that writers must apply
     """
     if choice is None or choice == LATEST:
         try:
@@ -50,9 +52,14 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
             if choice is None and error.code in (404, 40401):
                 return None
             raise
+        check_writable(subject, latest.schema.rules)
         return ChosenSchema(latest.id, latest.schema)
+    check_latest_rules(client, subject)
     if choice.isascii() and choice.isdigit():
-        return ChosenSchema(int(choice), Resolver(client).schema(int(choice), subject))
+        return ChosenSchema(int(choice), writable_schema(client, int(choice), subject))
     schema = read_source(choice, SourceOptions(is_open=lambda: is_open(client, subject)))
     done = register(client, subject, Draft(schema))
-    return ChosenSchema(done[-1].id, schema, tuple(warning for registered in done for warning in registered.warnings))
+    schema_id = done[-1].id
+    warnings = tuple(warning for registered in done for warning in registered.warnings)
+    writable_schema(client, schema_id, subject)  # the registry may have added rules
+    return ChosenSchema(schema_id, schema, warnings)

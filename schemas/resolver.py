@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from .registry_client import RegistryClient, RegistryError, RegistryUnavailableError, expected_shape, path_of
+from .rules import rules_in, warn_reader
 from .schema import Import, Reference, Schema, SchemaType
 from .wire_format import SchemaId
 
@@ -72,8 +73,30 @@ def get_version(client: RegistryClient, subject: str, version: int | str = "late
         document = client.get(path_of("subjects", subject, "versions", version), deleted=isinstance(version, int))
         subject = str(document.get("subject") or subject)
         references = references_in(document)
-        schema = Schema(_type_of(document), _text_of(document), get_imports(client, references, context_of(subject)))
+        imports = get_imports(client, references, context_of(subject))
+        schema = Schema(_type_of(document), _text_of(document), imports, rules_in(document))
         return Version(subject, _number(document["version"]), _number(document["id"]), schema, references)
+
+
+def get_schema(client: RegistryClient, schema_id: SchemaId, subject: str | None) -> Schema:
+    """Returns the schema with an id or a GUID, and for Protobuf its descriptor. Readers of records use a `Resolver`.
+
+    :raises RegistryError: there is none (status 404), or the registry does not answer
+    """
+    path = path_of("schemas", "ids" if isinstance(schema_id, int) else "guids", schema_id)
+    try:
+        document = client.get(path, subject=subject)
+    except RegistryError as error:
+        if error.status != 404:
+            raise
+        # The code tells a registry's own answer from that of a proxy, or of a server at a wrong URL.
+        raise RegistryError(f"the registry has no schema {schema_id}", 404, error.code) from None
+    with expected_shape():
+        references = references_in(document)
+        context = _context_of_id(client, path, schema_id, subject) if references else ""
+        imports = get_imports(client, references, context, serialized=True)
+        text = _descriptor(client, path, document, subject=subject)
+        return Schema(_type_of(document), text, imports, rules_in(document))
 
 
 def get_imports(
@@ -111,6 +134,8 @@ def get_imports(
 class Resolver:
     """Finds the schemas of records, and keeps them: an id always stands for the same one. Threads may share it.
 
+    It logs a warning if a schema has rules for readers, because Klamm does not apply them.
+
     :param lookups_max: in `LOOKUPS_S`; None for no limit
     """
 
@@ -145,8 +170,7 @@ class Resolver:
         key = _key(schema_id, subject)
         self._admit(key)
         try:
-            with expected_shape():
-                cached = self._look_up(*key)
+            cached = get_schema(self._client, *key)
         except RegistryError as error:
             with self._lock:
                 self._failures[key] = self._now_s(), error.with_traceback(None)
@@ -154,6 +178,7 @@ class Resolver:
                     self._failures.popitem(last=False)
             raise
         self._keep(key, cached)
+        warn_reader(subject or f"schema {schema_id}", cached.rules)
         return cached
 
     def _admit(self, key: _Key) -> None:
@@ -174,27 +199,14 @@ class Resolver:
             while len(self._schemas) > CACHED_MAX or self._characters > CACHED_CHARACTERS_MAX:
                 self._characters -= _length(self._schemas.popitem(last=False)[1])
 
-    def _look_up(self, schema_id: SchemaId, subject: str | None) -> Schema:
-        path = path_of("schemas", "ids" if isinstance(schema_id, int) else "guids", schema_id)
-        try:
-            document = self._client.get(path, subject=subject)
-        except RegistryError as error:
-            if error.status != 404:
-                raise
-            # The code tells a registry's own answer from that of a proxy, or of a server at a wrong URL.
-            raise RegistryError(f"the registry has no schema {schema_id}", 404, error.code) from None
-        references = references_in(document)
-        context = self._context(path, schema_id, subject) if references else ""
-        imports = get_imports(self._client, references, context, serialized=True)
-        return Schema(_type_of(document), _descriptor(self._client, path, document, subject=subject), imports)
 
-    def _context(self, path: str, schema_id: SchemaId, subject: str | None) -> str:
-        """Returns the context in which the registry has found an id. The response with the schema need not say it."""
-        if isinstance(schema_id, int):
-            subjects = self._client.find(f"{path}/subjects", subject=subject, deleted=True)
-            return context_of(subjects[0] if subjects else subject or "")
-        places = self._client.find(f"{path}/ids")
-        return context_of(f":{places[0]['context']}:") if places else ""
+def _context_of_id(client: RegistryClient, path: str, schema_id: SchemaId, subject: str | None) -> str:
+    """Returns the context in which the registry has found an id. The response with the schema need not say it."""
+    if isinstance(schema_id, int):
+        subjects = client.find(f"{path}/subjects", subject=subject, deleted=True)
+        return context_of(subjects[0] if subjects else subject or "")
+    places = client.find(f"{path}/ids")
+    return context_of(f":{places[0]['context']}:") if places else ""
 
 
 def _key(schema_id: SchemaId, subject: str | None) -> _Key:
@@ -202,7 +214,8 @@ def _key(schema_id: SchemaId, subject: str | None) -> _Key:
 
 
 def _length(schema: Schema) -> int:
-    return len(schema.text) + sum(len(imported.text) for imported in schema.imports)
+    texts = [schema.text, *(imported.text for imported in schema.imports), *map(repr, schema.rules)]
+    return sum(map(len, texts))
 
 
 def _descriptor(client: RegistryClient, path: str, document: Mapping[str, Any], **query: object) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -60,6 +60,18 @@ class Import(NamedTuple):
     text: str
 
 
+class Rule(NamedTuple):
+    """A rule of a data contract. `rules.py` says what Klamm does about it."""
+
+    name: str
+    phase: str  # "domain" for fields, "encoding" for the encoded bytes, or "migration" between versions
+    type: str  # such as ENCRYPT or CEL
+    mode: str  # WRITE, READ or WRITEREAD; for a migration UPGRADE, DOWNGRADE or UPDOWN
+    tags: tuple[str, ...]
+    expression: str
+    is_enabled: bool  # False also if it runs elsewhere than in clients
+
+
 @dataclass(frozen=True, slots=True)
 class Schema:
     """A schema with all that it needs. A Protobuf text is either source or a `FileDescriptorProto` in Base64."""
@@ -68,6 +80,8 @@ class Schema:
     text: str
     imports: tuple[Import, ...] = ()
     """Direct and indirect ones, each after those that it needs."""
+    rules: tuple[Rule, ...] = field(default=(), compare=False)
+    """Those that a registry has for it. They are not compared, because Klamm encodes and decodes without them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from .model_schema import has_open_objects, schema_of_model
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
-from .resolver import context_of, get_imports, get_version, is_in_context_of
+from .resolver import context_of, get_imports, get_schema, get_version, is_in_context_of
+from .rules import check_writable, rules_in
 from .schema import Reference, Schema, SchemaType, directions_of
 from .sources import imported_names
 
@@ -111,6 +112,28 @@ def register_model(client: RegistryClient, subject: str, model: Model) -> int:
             raise
         advice = f"To let a model gain and lose optional fields, run `klamm schemas config {subject} --lenient`."
         raise RegistryError(f"{error}\n{advice}", error.status, error.code) from None
+
+
+def check_latest_rules(client: RegistryClient, subject: str) -> None:
+    """Checks the rules of the latest version, for a writer that brings its own schema.
+
+    That schema could be an older version, from before the subject had rules, or would become a new one with them.
+
+    :raises InvalidSchemaError: a writer would have to apply a rule
+    """
+    with expected_shape():
+        latest = client.find(path_of("subjects", subject, "versions", "latest"))
+        check_writable(subject, rules_in(latest or {}))
+
+
+def writable_schema(client: RegistryClient, schema_id: int, subject: str) -> Schema:
+    """Returns the registry's form of a writer's schema. Even a new one can have rules, from the registry's settings.
+
+    :raises InvalidSchemaError: a writer would have to apply a rule
+    """
+    schema = get_schema(client, schema_id, subject)
+    check_writable(subject, schema.rules)
+    return schema
 
 
 def is_open(client: RegistryClient, subject: str) -> bool:

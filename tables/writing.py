@@ -21,9 +21,8 @@ from ..schemas.protobuf.records import IndexedCodec
 from ..schemas.protobuf.wire import write_indexes
 from ..schemas.record_encoder import choose_schema
 from ..schemas.registry_client import RegistryClient
-from ..schemas.resolver import Resolver
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError, SchemaType
-from ..schemas.subjects import Draft, register
+from ..schemas.subjects import Draft, register, writable_schema
 from .connection import Connection, ConnectionArguments
 from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
@@ -72,8 +71,8 @@ def write(
     :param transactional_id: readers of committed records see all rows or none. The call may take up to 15 minutes.
     :param prefix: of the columns that `scan` adds, such as `_key` and `_timestamp`
     :raises InvalidRecordError: a row does not fit the schema; the message has its number, counted from 0
-    :raises InvalidSchemaError: the format has no type for a column, the subject has another format, or the topic's
-        newest records have schemas and no registry is known
+    :raises InvalidSchemaError: the format has no type for a column, the subject has another format or a rule that
+        writers must apply, or the topic's newest records have schemas and no registry is known
     :raises KafkaError: a record was not acknowledged. A note on each error says which rows were written.
     """
     if format not in (None, "avro", "protobuf", "json"):
@@ -268,13 +267,14 @@ class _Encoder:
         subject = wire_format.subject_of(topic, part)
         if chosen := choose_schema(registry, subject, None):
             schema_id = chosen.id
-            schema = Resolver(registry).schema(schema_id, subject)  # needs no Protobuf compiler
+            schema = writable_schema(registry, schema_id, subject)  # needs no Protobuf compiler
         elif pa.types.is_nested(arrow_type):
             if not is_scanned:  # a scan has the type null only if its schema says so
                 _require_types(arrow_type, part)
             schema_type = SchemaType((format or "avro").upper())
             schema = format_of(schema_type).schema_for(arrow_type, message or part.title())
             schema_id = register(registry, subject, Draft(schema))[-1].id
+            writable_schema(registry, schema_id, subject)  # the registry may have added rules
         else:
             return
         self.format = schema.type.lower()

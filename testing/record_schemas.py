@@ -45,7 +45,7 @@ class RecordSchemas:
         check_registry_extra()  # first, because these imports need it
         from ..client.serialization.models import model_of
         from ..schemas.registry_client import RegistryError, path_of
-        from ..schemas.resolver import Resolver, get_version
+        from ..schemas.resolver import get_schema, get_version
         from ..schemas.subjects import register_model
         from ..schemas.typed.codecs import encoder
 
@@ -54,7 +54,7 @@ class RecordSchemas:
             client = self._client()
             if model is not None:
                 schema_id = register_model(client, subject, model)
-                schema = Resolver(client).schema(schema_id, subject)
+                schema = get_schema(client, schema_id, subject)
             elif source == LATEST:
                 version = get_version(client, subject)
                 schema_id = version.id

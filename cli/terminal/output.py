@@ -81,11 +81,23 @@ _OUT_OF_RANGE = "Value out of range: "  # what protobuf says
 _KEPT_SPACE = "\N{NO-BREAK SPACE}"
 
 
+class SayOnStderr(logging.Handler):
+    """Prints the messages of a logger like the command's own."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        say(self.format(record), sys.stderr)
+
+
+_WARNINGS: Final = SayOnStderr()
+_WARNINGS.setFormatter(logging.Formatter("klamm: warning: %(message)s"))
+
+
 @contextmanager
 def client_errors() -> Iterator[None]:
     """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage."""
     logging.getLogger("klamm").addHandler(logging.NullHandler())  # the command prints the error itself
     logging.getLogger("klamm").propagate = False
+    logging.getLogger("klamm.schemas.rules").addHandler(_WARNINGS)  # no error tells of rules that a reader skips
     try:
         yield
     except KafkaConfigurationError as error:

@@ -93,6 +93,7 @@ async def page(request: Request) -> Response:
         records=records[: query.limit],
         scanned=scanned,
         error=error,
+        warnings=sorted({warning for record in records for warning in record.warnings}),
         hides=workspace.contents.hides_in(topic),
         encodes=workspace.contents.encodes_in(topic),
     )

@@ -14,6 +14,7 @@ from ...client import ConsumerRecord
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...schemas.registry_client import RegistryError, RegistrySettings
 from ...schemas.resolver import get_version
+from ...schemas.rules import check_writable, reader_warning
 from ...schemas.sandbox import Decoded, Job, Sandbox
 from ...schemas.schema import SchemaType
 from ...schemas.wire_format import Part, frame, subject_of, unframe
@@ -35,6 +36,8 @@ class Content:
     problem: str = ""
     link: str = ""
     """The page of the schema, if it has one."""
+    warning: str = ""
+    """Names the rules of the schema that were not applied."""
 
     @property
     def data(self) -> Any:
@@ -57,6 +60,11 @@ class ShownRecord:
     key: Content | None
     value: Content | None
     headers: tuple[tuple[str, str], ...]
+
+    @property
+    def warnings(self) -> list[str]:
+        """Those of the key and of the value."""
+        return [content.warning for content in (self.key, self.value) if content is not None and content.warning]
 
     @property
     def searched(self) -> str:
@@ -133,7 +141,7 @@ class Contents:
     async def encode(self, topic: str, part: Part, text: str, message: str = "") -> tuple[bytes, str]:
         """Returns the bytes for a typed key or value, and the name of the schema that has made them, if there is one.
 
-        :raises ValueError: the text does not fit the schema
+        :raises ValueError: the text does not fit the schema, or the schema has a rule that writers must apply
         :raises RegistryError: it is not known whether there is a schema
         """
         schemas = self._settings.schemas_of(topic)
@@ -148,6 +156,7 @@ class Contents:
             latest = None
         if latest is None:
             return text.encode(), ""
+        check_writable(latest.subject, latest.schema.rules)
         name = f"version {latest.version} of {latest.subject}"
         return frame(latest.id, await self._encoded(Job(latest.schema, text.encode(), message), part, name)), name
 
@@ -197,7 +206,8 @@ class Contents:
         if schema.type is SchemaType.JSON:  # it is readable even if it does not fit
             text = shown(framed.data)
         link = f"/schemas/ids/{framed.schema_id}?{urlencode({'subject': subject})}" if self.registry else ""
-        return Content(text, f"schema {framed.schema_id}", link=link), Job(schema, framed.data)
+        warning = reader_warning(subject, schema.rules)
+        return Content(text, f"schema {framed.schema_id}", link=link, warning=warning), Job(schema, framed.data)
 
 
 def _number(text: str) -> float | str:

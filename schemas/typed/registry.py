@@ -20,9 +20,10 @@ from ..model_schema import schema_of_model
 from ..registry_client import RegistryClient, RegistryError, is_private, parse_urls
 from ..registry_login import with_login
 from ..resolver import Resolver, get_version
+from ..rules import warn_reader
 from ..schema import Schema, SchemaType
 from ..sources import LATEST, schema_of
-from ..subjects import Draft, register, register_model
+from ..subjects import Draft, check_latest_rules, register, register_model, writable_schema
 from ..wire_format import Part, SchemaId, frame, subject_of
 from .codecs import Decode, Encode, check_format, decoder, encoder
 from .reader import Reader
@@ -122,7 +123,8 @@ class Registry:
 
     def _encoder(self, model: Model, part: Part, choice: Schema | str | None, topic: str) -> Encode:
         subject = subject_of(topic, part)
-        with self._requests() as client:
+        with self._requests() as client, _configuration_errors("Producer"):
+            check_latest_rules(client, subject)
             if choice is None:
                 schema_id = register_model(client, subject, model)
             elif isinstance(choice, Schema):
@@ -130,7 +132,7 @@ class Registry:
             else:
                 schema_id = get_version(client, subject).id
             # Readers see the registry's form of the schema, in which Protobuf's messages can have other indexes.
-            schema = Resolver(client).schema(schema_id, subject)
+            schema = writable_schema(client, schema_id, subject)
         with _configuration_errors(subject):
             encode = encoder(model, schema)
         prefix = frame(schema_id, b"")
@@ -145,6 +147,8 @@ class Registry:
                     raise LookupError(str(error)) from None  # this makes it a bad record
                 raise
             reader_schema = get_version(client, subject).schema if isinstance(choice, str) else choice
+        if reader_schema is not None:  # the rules that upgrade older records belong to the newer version
+            warn_reader(subject, reader_schema.rules)
         return decoder(model, schema, reader_schema)
 
     @contextmanager
