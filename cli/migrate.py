@@ -80,6 +80,9 @@ def plan(
     topics: Topics = None,
     excluded: Excluded = None,
     without_rights: WithoutRights = False,
+    without_keys: Annotated[
+        bool, typer.Option("--without-keys", help="Accept that encryption keys stay in the source's registry.")
+    ] = False,
     tier: Tier = None,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
@@ -92,7 +95,7 @@ def plan(
     from ..migration import overview
 
     with _migration(context) as migration:
-        copy_plan = overview.plan(migration)
+        copy_plan = overview.plan(migration, without_keys=without_keys)
     if as_json:
         print_json(asdict(copy_plan))
     else:

@@ -14,6 +14,7 @@ from ..proto.copy_notes import LAG_MS_MAX, NO_COPIER, Note, lag_ms, state_and_pr
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
 from ..proto.offset_gaps import offsets_between
+from .contracts import review_contracts
 from .groups import behind
 from .history_size import history_sizes
 from .rights import acls_of, missing_quotas
@@ -59,8 +60,11 @@ class Plan:
     problems: list[str] = field(default_factory=list)
 
 
-def plan(migration: Migration) -> Plan:
-    """Returns what a copy would do, after reading both sides."""
+def plan(migration: Migration, *, without_keys: bool = False) -> Plan:
+    """Returns what a copy would do, after reading both sides.
+
+    :param without_keys: accept that the keys of encrypted fields stay in the source's registry
+    """
     now = snapshot(migration)
     planned = Plan(groups=[group.name for group in now.groups])
     _plan_topics(migration, now.pairs, planned)
@@ -71,6 +75,10 @@ def plan(migration: Migration) -> Plan:
     planned.problems += schemas.conflicts
     if problem := schema_problem(migration):
         planned.problems.append(problem)
+
+    contracts = review_contracts(schemas.source, migration.topics, without_keys=without_keys)
+    planned.warnings += contracts.warnings
+    planned.problems += contracts.problems
 
     try:
         _plan_rights(migration, planned)

@@ -9,6 +9,7 @@ from typing import Final
 from ..proto.errors import KafkaError
 from ..schemas.importing import Imported, copy_registry
 from ..schemas.registry_client import RegistryError
+from .contracts import encryption_warning
 from .cuts import Copies, Cuts
 from .group_settings import follow_group_settings
 from .groups import GroupCopy
@@ -100,6 +101,9 @@ class Upkeep:
         if self._migration.registries is None:
             return schema_problem(self._migration)
         self._schemas = copy_registry(*self._migration.registries, since=self._schemas)
+        # Encrypted records are copied intact, and their keys matter only when the source's registry is shut down.
+        warning = encryption_warning(self._schemas.source, self._migration.topics)
+        self._reports.warn("schemas", [warning] if warning else [])
         return "; ".join(self._schemas.conflicts)
 
     def _store_ledger(self, copies: Copies) -> None:

@@ -34,6 +34,9 @@ from klamm.proto.access_control import (
 )
 from klamm.proto.copy_notes import NOTES, Note
 from klamm.proto.errors import KafkaConfigurationError
+from klamm.schemas.export import Export
+from klamm.schemas.importing import import_registry
+from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 
 pytestmark = pytest.mark.integration
 
@@ -237,6 +240,20 @@ def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> N
     for command in ("plan", "copy --once", "verify"):
         assert "--from-registry" in standby.migrate(command, primary, exit_code=1)
     standby.migrate("promote * --quiet-seconds=0 --exclude _schemas", primary)
+
+
+@pytest.mark.full
+def test_encryption_stops_the_plan_and_the_copy_warns_of_it(primary: Site, standby: Site) -> None:
+    source_url = primary.cluster.add_registry()
+    rule = {"name": "hide", "mode": "WRITEREAD", "type": "ENCRYPT"}
+    version = {"subject": "orders-value", "version": 1, "id": 1, "deleted": False, "schema": '"string"'}
+    export = Export([version | {"ruleSet": {"domainRules": [rule]}}])
+    import_registry(RegistryClient(RegistrySettings(url=source_url)), export)
+    registries = f"--from-registry {source_url} --registry-url {standby.cluster.add_registry()}"
+
+    assert "--without-keys" in standby.migrate(f"plan {registries}", primary, exit_code=1)
+    for command in ("plan --without-keys", "copy --once", "promote * --quiet-seconds=0"):
+        assert "orders-value encrypt" in standby.migrate(f"{command} {registries}", primary)
 
 
 @pytest.mark.full
