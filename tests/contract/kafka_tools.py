@@ -23,6 +23,8 @@ from contract.tool_server import ToolServer
 POM = Path(__file__).parents[1] / "contract" / "java" / "pom.xml"
 STREAMS = POM.parent / "streams"
 """The folder of the word count, and of the pom with what it needs."""
+DEBEZIUM = POM.parent / "debezium"
+"""The folder of a converter for Avro, and of the pom with Debezium."""
 SERVER = POM.parent / "tools" / "ToolServer.java"
 CACHE = Path.home() / ".cache" / "klamm" / "kafka-jars"
 COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
@@ -199,6 +201,15 @@ def iceberg_jars() -> Path:
     """The folder with Iceberg's REST catalog. :raises NoKafkaToolsError: it is not available"""
     pom = POM.parent / "iceberg" / "pom.xml"
     return _cached(CACHE / f"iceberg-{zlib.crc32(pom.read_bytes()):08x}", pom)
+
+
+def debezium_jars() -> Path:
+    """The folder with a worker of Kafka Connect and Debezium's connector for PostgreSQL.
+
+    :raises NoKafkaToolsError: they are not available
+    """
+    pom = DEBEZIUM / "pom.xml"
+    return _cached(CACHE / f"debezium-{zlib.crc32(pom.read_bytes()):08x}", pom)
 
 
 def _jars() -> Path:

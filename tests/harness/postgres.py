@@ -30,8 +30,11 @@ class NoPostgresError(Exception):
 class Postgres:
     """One server on a free port of the loopback interface. It trusts every client."""
 
-    def __init__(self, folder: Path, variables: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, folder: Path, variables: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
+    ) -> None:
         self._environment = {**os.environ, **(variables or {})}
+        self._settings = [f"--{name}={value}" for name, value in (settings or {}).items()]
         self._programs = _programs()
         self._folder = folder
         self._owner: dict[str, Any] = {}
@@ -55,7 +58,7 @@ class Postgres:
     def start(self) -> None:
         """Returns once the server takes connections. After `stop`, it comes back at the same port."""
         options = ["-D", ".", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", "-F"]  # -F: without fsync
-        command = [self._programs / "postgres", *options]
+        command = [self._programs / "postgres", *options, *self._settings]
         self._process = subprocess.Popen(
             command, cwd=self._folder, env=self._environment, stderr=subprocess.DEVNULL, **self._owner
         )
@@ -86,13 +89,15 @@ class Postgres:
 
 
 @contextmanager
-def postgres(variables: Mapping[str, str] | None = None) -> Iterator[Postgres]:
-    """Runs a new server, with these additional environment variables.
+def postgres(
+    variables: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
+) -> Iterator[Postgres]:
+    """Runs a new server, with these additional environment variables and settings of postgresql.conf.
 
     :raises NoPostgresError: it is not installed
     """
     with tempfile.TemporaryDirectory(prefix="postgres-") as folder:  # only root can enter the folders of pytest
-        server = Postgres(Path(folder), variables)
+        server = Postgres(Path(folder), variables, settings)
         try:
             server.start()
             yield server
