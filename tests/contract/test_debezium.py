@@ -32,6 +32,7 @@ from harness.debezium import AVRO_CONVERTER, POSTGRES_SETTINGS, WAIT_SECONDS_MAX
 from harness.iceberg import duckdb_with_iceberg
 from harness.klamm_command import KLAMM
 from harness.postgres import USER, NoPostgresError, postgres
+from harness.samples import sample
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic
 from klamm.cluster.settings.node_config import parse_properties
@@ -44,22 +45,7 @@ SEED: Final = int(os.environ.get("KLAMM_DEBEZIUM_SEED", "1"))
 MICROSECOND: Final = timedelta(microseconds=1)
 EPOCH: Final = datetime(1970, 1, 1)
 
-CONNECTOR: Final = """\
-name=shop
-connector.class=io.debezium.connector.postgresql.PostgresConnector
-plugin.name=pgoutput
-database.hostname=127.0.0.1
-database.port=5432
-database.user=postgres
-database.dbname=shop
-topic.prefix=shop
-# Otherwise TRUNCATE is not sent.
-skipped.operations=none
-key.converter=org.apache.kafka.connect.json.JsonConverter
-value.converter=org.apache.kafka.connect.json.JsonConverter
-# Otherwise a NULL arrives as the column's default.
-value.converter.replace.null.with.default=false
-"""
+CONNECTOR: Final = sample("cdc-connector")
 
 
 @dataclass(frozen=True)

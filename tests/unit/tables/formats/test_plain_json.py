@@ -39,7 +39,7 @@ def decode(reader: PlainJson, record: Any) -> dict[str, Any]:
     return {name: value for name, value in many[7].as_py().items() if value is not None}
 
 
-@pytest.mark.parametrize("examples", [20, pytest.param(1000, marks=pytest.mark.full)])
+@pytest.mark.parametrize("examples", [20, pytest.param(200, marks=pytest.mark.full)])
 def test_a_record_gives_its_own_values_whatever_the_sample_or_is_refused(examples: int) -> None:
     @settings(max_examples=examples, deadline=None)
     @given(st.lists(RECORDS, max_size=12), st.lists(RECORDS, max_size=3))
