@@ -16,7 +16,8 @@ from .formats.connect_json import ConnectJson
 class Reader(Protocol):
     """The half of `Columns` that decodes."""
 
-    type: pa.DataType
+    @property
+    def type(self) -> pa.DataType: ...
 
     def decode(self, data: pa.BinaryArray) -> pa.Array: ...
 
