@@ -23,7 +23,7 @@ from .writers import ConnectSchema, Reader, Writer, messages_of
 _INFERRED: Final = Writer(b"")
 _CHOSEN_FIELDS_MAX: Final = 4000
 """For the schemas that records choose, instead of the topic's subject. Each can take half of the free fields."""
-_JSON_OBJECT: Final = r"\A(?:\xef\xbb\xbf)?\s*\{(?s:.*)\}\s*\z"
+JSON_OBJECT: Final = r"\A(?:\xef\xbb\xbf)?\s*\{(?s:.*)\}\s*\z"
 _JSON_NULL: Final = r'\A\s*(?:null|\{\s*"schema"\s*:\s*null\s*,\s*"payload"\s*:\s*null\s*\})\s*\z'
 """Kafka Connect's JsonConverter reads both as a tombstone."""
 _NO_MESSAGE: Final = "does not begin with the indexes of one of its schema's messages"
@@ -146,7 +146,7 @@ class Contents:
             return connect_count > len(plain)
         if self._known:
             return True
-        json_count = connect_count + pc.match_substring_regex(plain, f"{_JSON_OBJECT}|{_JSON_NULL}").true_count
+        json_count = connect_count + pc.match_substring_regex(plain, f"{JSON_OBJECT}|{_JSON_NULL}").true_count
         return bool(json_count and 2 * json_count >= connect_count + len(plain))
 
     def _next_suffix(self) -> str:

@@ -124,8 +124,9 @@ def by_connect_schema(group: Group) -> Iterator[tuple[bytes | None, Group]]:
     candidates = pc.indices_nonzero(pc.match_substring_regex(group.data, START + r"\{"))
     by_head: dict[bytes, dict[int, bytes]] = defaultdict(dict)
     head = None
+    records = group.data.to_pylist() if len(candidates) else []
     for index in candidates.to_pylist():
-        record = group.data[index].as_py()
+        record = records[index]
         if head is None or not record.startswith(head):
             head = head_of(record)
         if head and (rest := record[len(head) :].rstrip()).endswith(b"}"):

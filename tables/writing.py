@@ -24,6 +24,7 @@ from ..schemas.registry_client import RegistryClient
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError, SchemaType
 from ..schemas.subjects import Draft, register, writable_schema
 from .connection import Connection, ConnectionArguments
+from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
 from .formats.casts import family, taken
@@ -89,10 +90,10 @@ def write(
     with ExitStack() as stack:
         reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
         registry = connection.registry()
-        records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
-        if registry is None and format is None and has_fields:
-            _refuse_to_mix_formats(topic, arguments)
+        if format is None and has_fields:
+            _refuse_to_mix_formats(topic, registry, arguments)
+        records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         producer = stack.enter_context(_producer(connection, transactional_id))
         if transactional_id is not None:
             stack.enter_context(producer.transaction())
@@ -115,15 +116,27 @@ def _with_index_as_columns(frame: Any) -> Any:
     return frame
 
 
-def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
-    """Raises an error if the topic's newest records name schemas.
+def _refuse_to_mix_formats(topic: str, registry: RegistryClient | None, arguments: ConnectionArguments) -> None:
+    """Raises an error if the topic's newest records name schemas and the new ones would not, or the other way around.
 
-    A user who has forgotten to name the registry would add plain JSON to a topic that its consumers decode.
+    The topic's consumers could decode only one of the two.
     """
+    if registry is not None and choose_schema(registry, wire_format.subject_of(topic, "value"), None):
+        return
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
-        newest = scan(topic, offset="-3", raw=True, progress=False, **arguments).reader().read_all()
-        if len(newest) and seem_to_name_schemas(pa.concat_batches(newest.to_batches())):
+        batches = list(scan(topic, offset="-3", raw=True, progress=False, **arguments).reader())
+        if not batches:
+            return
+        newest = pa.concat_batches(batches)
+        names_schemas = seem_to_name_schemas(newest)
+        if registry is None and names_schemas:
             raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
+        is_json = pc.all(pc.match_substring_regex(newest["_value"], JSON_OBJECT)).as_py()
+        if registry is not None and is_json and not names_schemas:
+            raise InvalidSchemaError(
+                f"{topic} has JSON without schema ids, which scans could not read beside a schema. "
+                'To write plain JSON, pass registry_url="". To create a schema anyway, pass format="avro".'
+            )
 
 
 def _send(producer: RecordProducer, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:

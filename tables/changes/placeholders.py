@@ -130,7 +130,9 @@ def _last_under_old_key(create: dict[str, Any], history: list[dict[str, Any]]) -
             return bool(change["offset"] < create["offset"])
         return bool(change["time_ms"] <= create["time_ms"])
 
-    moves = [change for change in history if change["has_new_key"]]
+    deletes = {(change["partition"], change["offset"]): change for change in history if change["has_new_key"]}
+    # A tombstone that follows its delete has the same header, but no values.
+    moves = [change for (partition, offset), change in deletes.items() if (partition, offset - 1) not in deletes]
     candidates = (
         [move for move in moves if create["lsn"] is not None and move["lsn"] == create["lsn"]]
         or list(filter(is_before, moves))

@@ -26,6 +26,9 @@ from .placeholders import placeholders_in
 NO_KEY: Final = "the change has no key; give the database's table a primary key, or set message.key.columns"
 _OLD_KEY_HEADER: Final = "__debezium.oldkey"
 _NEW_KEY_HEADER: Final = "__debezium.newkey"
+_DELETE_MARK: Final = "__deleted"
+"""A flattened delete is a row with this field if `delete.tombstone.handling.mode` is `rewrite`."""
+_NO_ROW: Final = "the change has no row in its field after; to keep envelopes, pass unwrap=False or --no-unwrap"
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
 
@@ -96,15 +99,17 @@ class ChangeReader:
         values = rows.to_struct_array()
         operations = pa.nulls(len(raw), pa.string())
         lsns = pa.nulls(len(raw), pa.int64())
+        is_marked = pc.equal(_field(values, _DELETE_MARK, pa.string()), "true")
         if self.has_envelopes:
             operations = _field(values, "op", pa.string())
+            is_marked = pc.equal(operations, "d")
             lsns = _field(_struct(values, "source"), "lsn", pa.int64())
             rows = self._with_errors(rows, raw, operations)
         is_good = rows[f"{prefix}error"].is_null()
-        is_delete = pc.and_(is_good, pc.or_kleene(rows[f"{prefix}deleted"], pc.equal(operations, "d")).fill_null(False))
+        is_delete = pc.and_(is_good, pc.or_(rows[f"{prefix}deleted"], is_marked.fill_null(False)))
         is_truncate = pc.and_(is_good, pc.equal(operations, "t").fill_null(False))
         # The tombstone after an envelope has the header too, but the envelope has already ended the row.
-        ends_row = pc.equal(operations, "d") if self.has_envelopes else is_delete
+        ends_row = is_marked if self.has_envelopes else is_delete
 
         facts = new_facts(
             len(raw),
@@ -137,7 +142,8 @@ class ChangeReader:
         lacks_key = pc.and_(raw["_key"].is_null(), pc.not_equal(operations, "t"))
         problems = pc.coalesce(
             rows[f"{prefix}error"],
-            pc.if_else(pc.or_(is_unknown, lacks_row), "the value is not a change event of Debezium", None),
+            pc.if_else(is_unknown, "the value is not a change event of Debezium", None),
+            pc.if_else(pc.and_(lacks_row, self._unwraps), _NO_ROW, None),
             pc.if_else(lacks_key, NO_KEY, None),
         )
         rows = _with_column(rows, f"{prefix}error", problems)

@@ -173,8 +173,9 @@ def _numeric_decimal(value: Any, scale: int) -> str | None:
 
 
 def _from_base64(texts: pa.Array, path: str) -> pa.Array:
-    decode = partial(binascii.a2b_base64, strict_mode=True)
+    decode = binascii.a2b_base64
     try:
-        return pa.array([None if text is None else decode(text) for text in texts.to_pylist()], pa.binary())
+        values = [None if text is None else decode(text, strict_mode=True) for text in texts.to_pylist()]
+        return pa.array(values, pa.binary())
     except ValueError:
         raise InvalidRecordError(f"{path} is not valid Base64") from None

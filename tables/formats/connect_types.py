@@ -137,9 +137,8 @@ def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
     def from_wire(values: pa.Array) -> pa.Array:
         if arrow_type == pa.string():
             return _map(values, lambda data: _text_of(data, scale), arrow_type)
-        factor = 10 ** max(-scale, 0)
-        numbers = _map(values, lambda data: _as_decimal128(int.from_bytes(data, signed=True) * factor), pa.binary(16))
-        return numbers.view(arrow_type)
+        decimals = _decimals_of(values, scale)
+        return decimals.cast(arrow_type) if scale < 0 else decimals.view(arrow_type)
 
     def to_wire(values: pa.Array) -> pa.Array:
         return _map(values, lambda number: unscaled_bytes(Decimal(number), scale), pa.binary())
@@ -147,8 +146,12 @@ def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
     return LogicalType(pa.binary(), arrow_type, from_wire, to_wire)
 
 
-def _as_decimal128(unscaled: int) -> bytes:
-    return unscaled.to_bytes(16, "little", signed=True)
+def _decimals_of(values: pa.BinaryArray, scale: int) -> pa.Array:
+    """Converts signed big-endian numbers to Arrow's decimals, which are 16 bytes in little-endian order."""
+    require(not pc.greater(pc.binary_length(values), 16).true_count, "a decimal has too many digits")
+    sign_bytes = pc.if_else(pc.greater_equal(values, b"\x80"), b"\xff" * 16, b"\0" * 16)
+    extended = pc.binary_join_element_wise(pc.binary_reverse(values), sign_bytes, b"")
+    return pc.binary_slice(extended, 0, 16).cast(pa.binary(16)).view(pa.decimal128(_DIGITS_MAX, scale))
 
 
 def _text_of(data: bytes, scale: int) -> str:

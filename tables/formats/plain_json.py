@@ -73,6 +73,8 @@ class PlainJson(JsonReader):
         row = _placed(value, self._shape.root, (), extra)
         if extra and not (self._has_extra and self._is_only_place(value, extra)):
             raise InvalidRecordError(f"no column fits {_first_path(extra, value)}; infer from a larger sample_size")
+        if extra and self._selected is not None and EXTRA.name not in self._selected:
+            raise InvalidRecordError(f"{_first_path(extra, value)} goes into {EXTRA.name}; add that to the columns")
         return row, dump(extra) if extra else None
 
     def _is_only_place(self, record: dict[str, Any], extra: dict[Any, Any]) -> bool:

@@ -66,7 +66,7 @@ def storable(rows: pa.Table, values: pa.BinaryArray, prefix: str, columns: pa.Sc
         else:
             empty = fitted(rows[:0], columns)  # adds the columns that the bad row lacks
             parts = [empty, _bad_row(rows, values, prefix, columns, error)]
-        return pa.concat_tables(parts, promote_options="default")
+        return pa.concat_tables(parts, promote_options="permissive")
 
 
 def _bad_row(row: pa.Table, value: pa.BinaryArray, prefix: str, columns: pa.Schema, error: Exception) -> pa.Table:
@@ -213,6 +213,8 @@ def _spelling(name: str) -> str:
 def _fitted_primitive(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     values = _converted(values)
     kind = values.type
+    if kind == pa.float64() and column == pa.float32() and not pc.not_equal(values.cast(column), values).true_count:
+        return values.cast(column)
     if column is None or kind == column or _WIDER.get(column) == kind:
         return values
     # pyiceberg would also accept another scale, after which the old files mean other numbers.

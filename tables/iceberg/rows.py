@@ -37,9 +37,8 @@ _SUFFIX: Final = "_field"
 _PROBE_RECORDS: Final = 1000
 _NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
 _LACKS_REQUIRED: Final = "the record has no value for a column that the table requires"
-_REGISTRY_ADVICE: Final = (
-    "name the topic's registry with --registry-url (registry_url=), or keep the values as bytes with --raw (raw=True)"
-)
+_REGISTRY_ADVICE: Final = "name the topic's registry with --registry-url (registry_url=)"
+_RAW_ADVICE: Final = "keep the values as bytes with --raw (raw=True)"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,15 +100,16 @@ class RowMaker:
         is_first = _NEEDS_REGISTRY not in table.properties
         if is_first and self._expects_ids and not decoder.value.type.num_fields and seem_to_name_schemas(raw):
             lack = "no registry is known" if self._registry is None else "the registry does not have them"
-            raise SinkError(f"the values of {self._topic} seem to name schemas, but {lack}; {_REGISTRY_ADVICE}")
+            advice = f"{_REGISTRY_ADVICE}, or {_RAW_ADVICE}"
+            raise SinkError(f"the values of {self._topic} seem to name schemas, but {lack}; {advice}")
 
         reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=self._options.unwrap)
         if self._options.columns is not None:
-            reader.select(self._options.columns)
+            reader.select([*self._options.columns, EXTRA.name])
         return reader
 
     def _has_envelopes(self, raw: pa.RecordBatch, table: SinkTable) -> bool:
-        if _HAS_ENVELOPES in table.properties and not self._options.raw:
+        if _HAS_ENVELOPES in table.properties:
             return table.properties[_HAS_ENVELOPES] == "true"
         sample = raw.filter(raw["_value"].is_valid())[:_PROBE_RECORDS]
         return are_envelopes(self._new_decoder(sample, known=None), sample)

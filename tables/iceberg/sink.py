@@ -210,6 +210,7 @@ class Sink(ConsumerRebalanceListener):
             upsert=self._upsert,
             prefix=self._prefix,
             unwrap=self._row_options.unwrap,
+            raw=self._row_options.raw,
             earlier_ids=self._earlier_ids,
         )
         self._table = self._tables.main

@@ -56,6 +56,7 @@ class SinkTable:
     :param earlier_ids: the topics whose offsets this one continues. The next commit takes their table over, and it then
         refuses their sinks, because those topics may have got other records at the same offsets.
     :param unwrap: the argument of `sink`, which must not change
+    :param raw: likewise
     """
 
     mode = "append"
@@ -69,6 +70,7 @@ class SinkTable:
         *,
         prefix: str = "_",
         unwrap: bool = True,
+        raw: bool = False,
         earlier_ids: Collection[str] = (),
     ):
         self.name = name
@@ -84,6 +86,8 @@ class SinkTable:
             "klamm.prefix": prefix,
             "klamm.unwrap": str(unwrap).lower(),
         }
+        self._row_settings = {"klamm.raw": str(raw).lower()}
+        """These are fixed by the first rows, so that a sink that was refused for want of one can still be given it."""
         self.iceberg = self._open(catalog)
         if self.iceberg.format_version != 2:
             raise SinkError(f"the table {name} must have version 2 of Iceberg's format; choose another table")
@@ -119,13 +123,15 @@ class SinkTable:
         return self._offsets()
 
     def _check_settings(self) -> None:
-        for key, wanted in self._settings.items():
+        for key, wanted in (self._settings | self._row_settings).items():
             stored = self.iceberg.metadata.properties.get(key, wanted)
             is_continued = key == _TOPIC_ID and stored in self._earlier_ids
             if stored != wanted and not is_continued:
-                problem = f"{self.name} has {key}={stored}, and this sink {wanted}; choose another table"
+                difference = f"{self.name} has {key}={stored}, and this sink {wanted}"
+                problem = f"{difference}; use the options of its first sink, or choose another table"
                 if key == _TOPIC_ID:
-                    problem = f"the topic was deleted and created again, or is in another cluster: {problem}"
+                    cause = "the topic was deleted and created again, or is in another cluster"
+                    problem = f"{cause}: {difference}; choose another table"
                 raise SinkError(problem)
 
     def _offsets(self) -> dict[int, int]:
@@ -185,7 +191,7 @@ class SinkTable:
             after = {**before, **reached}
             staged = Staged([], 0) if stage is None else stage(change, before)
             change.snapshot(staged.files, (), self._summary(after) | {ARROW_BYTES: str(staged.arrow_bytes)})
-            self._stage_properties(change, after, properties)
+            self._stage_properties(change, after, {**properties, **(self._row_settings if staged.files else {})})
             return True
 
         if commit(self.iceberg, prepare):

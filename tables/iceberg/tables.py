@@ -29,6 +29,7 @@ class SinkTables:
         upsert: bool,
         prefix: str = "_",
         unwrap: bool = True,
+        raw: bool = False,
         earlier_ids: Collection[str] = (),
     ) -> None:
         self._catalog = catalog
@@ -44,11 +45,12 @@ class SinkTables:
                 topic_id,
                 prefix=prefix,
                 unwrap=unwrap,
+                raw=raw,
                 earlier_ids=earlier_ids,
                 deleted_keys=self._deleted_keys,
             )
         else:
-            self.main = self._open_beside(catalog, name)
+            self.main = SinkTable(catalog, name, topic, topic_id, prefix=prefix, raw=raw, earlier_ids=earlier_ids)
 
     def commit(
         self, rows: Rows | None, begun: Mapping[int, int], reached: Mapping[int, int], *, partition_count: int

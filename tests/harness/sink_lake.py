@@ -58,7 +58,10 @@ class SinkLake:
         self._options = RowOptions(**defaults | options)
 
     def open(self) -> SinkTables:
-        return SinkTables(self.catalog, "default.t", "t", "id", upsert=self._upsert, unwrap=self._options.unwrap)
+        options = self._options
+        return SinkTables(
+            self.catalog, "default.t", "t", "id", upsert=self._upsert, unwrap=options.unwrap, raw=options.raw
+        )
 
     def commit(self, *records: Record | dict[str, Any] | bytes | None, tables: SinkTables | None = None) -> None:
         """Commits records. Anything else than a `Record` is the value of one."""

@@ -108,3 +108,26 @@ def test_the_owners_types_partitions_and_constraints_stay(tmp_path: Path, upsert
     assert lake.read("id", *columns) == [(1, "DE", Decimal("1.50"), noon, ["a"]), (2, None, None, None, None)]
     assert lake.table().scan("id = 1").to_arrow()["token"].to_pylist() == [token]
     assert [json.loads(value) for (value,) in lake.read("_value", name="t_errors")] == incomplete
+
+
+def test_the_owners_floats_are_not_rounded_and_its_decimals_take_texts(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.catalog.create_table("default.t", pa.schema({"share": pa.float32(), "price": pa.decimal128(10, 2)}))
+    lake.commit({"share": 0.5, "price": "2.50"})
+    assert lake.open().main.columns().field("share").type == pa.float32()
+    lake.commit({"share": 1234567.89})
+    assert lake.read("share", "price") == [(0.5, Decimal("2.50")), (1234567.89, None)]
+
+
+def test_a_table_with_decoded_rows_refuses_raw_ones(tmp_path: Path) -> None:
+    SinkLake(tmp_path).commit({"id": 1})
+    with pytest.raises(SinkError, match="raw"):
+        SinkLake(tmp_path, raw=True).commit({"id": 2})
+
+
+def test_an_upsert_refuses_a_table_that_has_rows_of_others(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    rows = pa.table({"id": [1]})
+    lake.catalog.create_table("default.t", rows.schema).append(rows)
+    with pytest.raises(SinkError, match="empty table"):
+        lake.open()

@@ -271,6 +271,8 @@ def test_a_forgotten_registry_adds_no_json_to_a_topic_with_schemas(klamm: Kit, w
         write("orders", frame, **forgotten)
     assert write("orders", frame, format="json", **forgotten) == 1
     assert [write("new", frame, **forgotten) for _ in range(2)] == [1, 1]
+    with pytest.raises(InvalidSchemaError, match="plain JSON"):
+        write("new", frame, **way | {"registry_url": klamm.registry_url})
     assert len(klamm.topic("orders").records()) == len(klamm.topic("new").records()) == 2
 
 

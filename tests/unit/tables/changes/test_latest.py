@@ -116,3 +116,22 @@ def test_envelopes_without_keys_are_refused() -> None:
 def test_one_envelope_among_other_records_is_just_a_record() -> None:
     records = [Record({"id": 1}, b"1"), Record({"id": 2}, b"2"), Record(event("t", {"id": 3}), b"3")]
     assert latest(records, "id") == [(1,), (2,), (None,)]
+
+
+def test_a_flattened_row_that_is_marked_as_deleted_is_a_delete() -> None:
+    new_key = [("__debezium.newkey", b"2")]
+    records = [
+        Record({"text": "long", "__deleted": "false"}, b"1"),
+        Record({"text": None, "__deleted": "true"}, b"1", headers=new_key),
+        Record(None, b"1", headers=new_key),
+        Record({"text": PLACEHOLDER, "__deleted": "false"}, b"2", headers=[("__debezium.oldkey", b"1")]),
+        Record({"text": "other", "__deleted": "true"}, b"3"),
+    ]
+    assert latest(records, "_key", "text") == [(b"2", "long")]
+
+
+def test_an_envelope_whose_row_is_a_text_can_only_be_kept() -> None:
+    records = [Record(event("c", '{"_id": 1}'), b"1")]
+    assert latest(records, "after", unwrap=False) == [('{"_id": 1}',)]
+    with pytest.raises(InvalidRecordError, match="unwrap"):
+        latest(records, "_key")

@@ -144,3 +144,10 @@ def test_fields_that_are_not_selected_cannot_make_a_record_bad(name: str, expect
     reader.select([name])
     assert decode(reader, {"a": 1, "b": "text", "in": {"x": 2}, "new": 1}) == {name: expected}
     assert decode(reader, {"a": 1, "b": 2, "in": {"x": 2}}) == {name: expected}
+
+
+def test_a_selected_value_does_not_vanish_into_an_extra_that_is_not_selected() -> None:
+    reader = reader_for({"a": 1}, {"a": [1, "x"]})
+    reader.select(["a"])
+    with pytest.raises(InvalidRecordError, match="_extra"):
+        reader.decode(encoded({"a": [1, "x"]}))
