@@ -86,6 +86,10 @@ def test_a_frame_is_written_scanned_queried_and_drawn(
     assert (tmp_path / "revenue.png").read_bytes().startswith(b"\x89PNG")
 
 
+def test_change_events_become_the_databases_rows(klamm: Kit) -> None:
+    assert run(example("change_data.py")) == ["4 events", "order 1: paid, due 2026-01-01, Leave it at the door."]
+
+
 def test_the_workers_of_dask_read_each_row_once(klamm: Kit) -> None:
     sums = [f"sensor-{number}: 10000 readings, 495000 in all" for number in range(3)]
     assert run(example("dask_split.py")) == ["read in 4 parts", *sums]
