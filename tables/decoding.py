@@ -165,7 +165,9 @@ class Decoder:
 def _messages(problems: Problems, count: int) -> pa.StringArray:
     """Returns the problem of each row, or null."""
     indexes = pc.index_in(pa.arange(0, count), pa.array(problems.keys(), pa.int64()))
-    return pa.array(problems.values(), pa.string()).take(indexes)
+    # A problem can quote a name from its record, which may have half of a surrogate pair.
+    texts = [problem.encode(errors="backslashreplace") for problem in problems.values()]
+    return pa.array(texts, pa.string()).take(indexes)
 
 
 def _inner_types(arrow_type: pa.DataType) -> list[pa.DataType]:

@@ -22,6 +22,7 @@ from ..formats.json_types import EXTRA
 from ..selection import columns_named
 from ..sources import source_of, with_source
 from . import SinkError
+from .change import DAY_PARTITION
 from .columns import lacks_required, storable
 from .table import SinkTable
 from .upsert import UpsertTable
@@ -252,12 +253,16 @@ def _known_columns(table: SinkTable, *, is_unwrapped: bool) -> KnownColumns:
 
 def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:
     """Gives the own columns the table's prefix, and a field with such a name a suffix, as in `_key_field`."""
+    # pyiceberg adds such columns while it splits rows into partitions. The table of deleted keys has those of days.
+    partition_names = {table.prefix + DAY_PARTITION, *(field.name for field in table.iceberg.spec().fields)}
+    library_names = {f"_partition_{name}" for name in partition_names}
+    reserved = {name.lower() for name in table.own_names | library_names}
     fields = []
     for field in rows.schema:
         name = field.name.replace(_OWN, table.prefix)
         source = source_of(field).replace(_OWN, table.prefix)
         if not field.name.startswith(_OWN):
-            if name.replace(".", "_").lower() in {own_name.lower() for own_name in table.own_names}:
+            while name.replace(".", "_").lower() in reserved or (name != field.name and name in rows.column_names):
                 name += _SUFFIX
             if _is_like_own(source, table):
                 source += _SUFFIX

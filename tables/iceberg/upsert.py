@@ -17,7 +17,7 @@ from ..changes.facts import last_of_each_key, new_facts, surviving
 from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, placeholders_in
 from . import SinkError
 from .change import Change, commit
-from .columns import arrow_columns, conformed, fitted, wider_columns
+from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
 from .table import REWRITTEN_AT, SinkTable, Staged
 
 logger = logging.getLogger(__name__)
@@ -145,7 +145,13 @@ class _Plan:
 
     def new_rows(self) -> pa.Table:
         """Returns the rows to add."""
-        return self._rows.take(self._among_new(self._surviving))
+        rows = self._rows.take(self._among_new(self._surviving))
+        if not self.lost_count:
+            return rows
+        is_incomplete = lacks_required(rows, self._change.table_metadata.schema())
+        if is_incomplete.true_count:
+            logger.warning("%d rows are left out, because a required value is lost", is_incomplete.true_count)
+        return rows.filter(pc.invert(is_incomplete))
 
     def replaced_positions(self) -> list[tuple[FileScanTask, pa.Array]]:
         """Returns the rows to delete."""

@@ -7,7 +7,7 @@ import json
 from random import Random
 from typing import Any
 
-from harness.sink_lake import Record
+from harness.raw_records import Record
 
 PLACEHOLDER = "__debezium_unavailable_value"
 LARGE_COLUMNS = ("text", "photo", "numbers")

@@ -10,8 +10,8 @@ from random import Random
 import pytest
 from harness.change_events import LARGE_COLUMNS, Database, decimal_field, envelope_schema, field, with_schema
 from harness.iceberg import read_twice
+from harness.raw_records import raw_batch
 from harness.samples import run_python, run_shell, sample
-from harness.sink_lake import raw_batch
 from klamm.client import Admin, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.tables import sink, source

@@ -12,8 +12,10 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from harness.change_events import field, struct, with_schema
 from harness.json_rows import RECORDS, record_of, same_json, without_blanks
-from harness.sink_lake import Record, SinkLake
+from harness.raw_records import Record
+from harness.sink_lake import SinkLake
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.tables.iceberg import SinkError
@@ -64,6 +66,15 @@ def test_fields_with_the_names_of_own_columns_stay_apart(tmp_path: Path) -> None
     for number in range(3):
         lake.commit(Record({"_key": number, "_key_field": "text", "_OFFSET": True}, key=b"k"))
     assert lake.read("_key", *lake.field_names()) == [(b"k", number, "text", True) for number in range(3)]
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+def test_no_name_of_a_field_stops_the_sink(tmp_path: Path, upsert: bool) -> None:
+    lake = SinkLake(tmp_path, upsert=upsert)
+    lake.commit(Record({"_lsn": 1, "_partition__timestamp_day": 2}, key=b"a"))
+    lake.commit(Record({"_LSN": 3, "_lsn_field": 4}, key=b"b"))
+    lake.commit(Record(with_schema(struct(field("_lsn", "string")), {"_lsn": "5"}), key=b"c"), Record({"n": 6}, b"d"))
+    assert (len(lake.read("_key")), lake.bad_count) == (4, 0)
 
 
 def test_columns_leaves_the_other_fields_out(tmp_path: Path) -> None:

@@ -12,7 +12,8 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
-from harness.sink_lake import Record, SinkLake, raw_batch
+from harness.raw_records import Record, raw_batch
+from harness.sink_lake import SinkLake
 from klamm.tables.changes.reader import ChangeReader, are_envelopes
 from klamm.tables.decoding import Decoder
 from klamm.tables.iceberg import SinkError, upkeep
@@ -176,6 +177,13 @@ def test_a_value_that_is_gone_is_null_and_counted(tmp_path: Path, caplog: pytest
     lake.commit(Record({"text": PLACEHOLDER}, key=b"1"))
     assert (lake.read("text"), lake.lost_count) == ([(None,)], 1)
     assert "REPLICA IDENTITY FULL" in caplog.text
+
+
+def test_a_lost_value_of_a_required_column_does_not_stop_the_sink(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.catalog.create_table("default.t", pa.schema([pa.field("text", pa.string(), nullable=False)]))
+    lake.commit(Record({"text": PLACEHOLDER}, key=b"1"), Record({"text": "short"}, key=b"2"))
+    assert (lake.read("text"), lake.lost_count) == ([("short",)], 1)
 
 
 def test_envelopes_need_keys(tmp_path: Path) -> None:

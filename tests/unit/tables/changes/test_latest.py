@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from harness.change_events import LARGE_COLUMNS, PLACEHOLDER, Database, decimal_field, field, struct, with_schema
-from harness.sink_lake import Record, raw_batch
+from harness.raw_records import Record, raw_batch
 from klamm.tables import InvalidRecordError
 from klamm.tables.changes.latest import Latest
 from klamm.tables.changes.reader import ChangeReader, are_envelopes

@@ -136,9 +136,10 @@ def test_other_json_with_these_two_names_is_plain() -> None:
         with_schema(struct(field("t", "int64", name_=TIME + "MicroTime")), {"t": -1}),
         with_schema(struct(field("n", "unknown")), {}),
         with_schema({"type": "struct"}, {}),
+        with_schema(struct(field("\ud800", "struct", fields=[field("a", "int8"), field("A", "int8")])), {}),
         with_schema(struct(*(field(f"n{number}", "int8") for number in range(2500))), {}),
     ],
-    ids=range(9),
+    ids=range(10),
 )
 def test_a_bad_record_or_schema_harms_no_other(bad: bytes) -> None:
     good = with_schema(struct(field("n", "int8")), {"n": 1})
