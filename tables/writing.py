@@ -30,7 +30,7 @@ from .formats import Columns, format_of
 from .formats.casts import family, taken
 from .formats.unknown_fields import UNKNOWN, split_unknown
 from .interfaces import RecordProducer
-from .raw import OWN
+from .raw import OWN, RAW
 from .scanning import scan
 
 _ROWS_MAX: Final = 20_000
@@ -91,9 +91,12 @@ def write(
         reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
         registry = connection.registry()
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
-        if format is None and has_fields:
-            _refuse_to_mix_formats(topic, registry, arguments)
+        chooses_format = format is None and has_fields
+        if chooses_format and registry is not None:  # first, because `_Records` registers a schema
+            _refuse_schema_beside_json(topic, registry, arguments)
         records = _Records(topic, registry, reader.schema, key, format, message, prefix)
+        if chooses_format and registry is None:
+            _refuse_json_beside_schemas(topic, arguments)
         producer = stack.enter_context(_producer(connection, transactional_id))
         if transactional_id is not None:
             stack.enter_context(producer.transaction())
@@ -116,27 +119,33 @@ def _with_index_as_columns(frame: Any) -> Any:
     return frame
 
 
-def _refuse_to_mix_formats(topic: str, registry: RegistryClient | None, arguments: ConnectionArguments) -> None:
-    """Raises an error if the topic's newest records name schemas and the new ones would not, or the other way around.
+def _refuse_json_beside_schemas(topic: str, arguments: ConnectionArguments) -> None:
+    """Raises an error if the topic's newest records name schemas.
 
-    The topic's consumers could decode only one of the two.
+    A user who has forgotten to name the registry would add plain JSON to a topic that its consumers decode.
     """
-    if registry is not None and choose_schema(registry, wire_format.subject_of(topic, "value"), None):
+    if seem_to_name_schemas(_newest_records(topic, arguments)):
+        raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
+
+
+def _refuse_schema_beside_json(topic: str, registry: RegistryClient, arguments: ConnectionArguments) -> None:
+    """Raises an error if the topic has no schema yet, and its newest records are JSON."""
+    if choose_schema(registry, wire_format.subject_of(topic, "value"), None):
         return
+    newest = _newest_records(topic, arguments)
+    if pc.all(pc.match_substring_regex(newest["_value"], JSON_OBJECT)).as_py() and not seem_to_name_schemas(newest):
+        raise InvalidSchemaError(
+            f"{topic} has JSON without schema ids, which scans could not read beside a schema. "
+            'To write plain JSON, pass registry_url="". To create a schema anyway, pass format="avro".'
+        )
+
+
+def _newest_records(topic: str, arguments: ConnectionArguments) -> pa.RecordBatch:
+    """Returns a few undecoded records, or none if the topic does not exist or may not be read."""
+    batches = [pa.RecordBatch.from_pylist([], RAW)]
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
-        batches = list(scan(topic, offset="-3", raw=True, progress=False, **arguments).reader())
-        if not batches:
-            return
-        newest = pa.concat_batches(batches)
-        names_schemas = seem_to_name_schemas(newest)
-        if registry is None and names_schemas:
-            raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
-        is_json = pc.all(pc.match_substring_regex(newest["_value"], JSON_OBJECT)).as_py()
-        if registry is not None and is_json and not names_schemas:
-            raise InvalidSchemaError(
-                f"{topic} has JSON without schema ids, which scans could not read beside a schema. "
-                'To write plain JSON, pass registry_url="". To create a schema anyway, pass format="avro".'
-            )
+        batches += scan(topic, offset="-3", columns=RAW.names, raw=True, progress=False, **arguments).reader()
+    return pa.concat_batches(batches)
 
 
 def _send(producer: RecordProducer, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
