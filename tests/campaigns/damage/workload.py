@@ -67,7 +67,8 @@ class DamageWorkload(Workload):
         random = self.random
         settings = {**self._settings, "batch.num.messages": 10, "linger.ms": 1, "enable.idempotence": True}
         self._commit(self._send(Producer(settings), [(PLAIN, number % 3, None) for number in range(300)]))
-        producer = Producer({**settings, "transactional.id": "cashier", "transaction.timeout.ms": 300_000})
+        transactional = {**settings, "transactional.id": "cashier", "transaction.timeout.ms": 300_000}
+        producer = Producer(transactional)
         producer.init_transactions(WAIT_SECONDS_MAX)
         for commits in (True, False, random.random() < 0.5, True):
             producer.begin_transaction()
@@ -78,6 +79,9 @@ class DamageWorkload(Workload):
                 self._commit(sent)
             else:
                 producer.abort_transaction(WAIT_SECONDS_MAX)
+        # This waits until the last transaction is complete. Otherwise a new coordinator could repeat its markers after
+        # the broker that a round spares has stopped, and the round would destroy their only copies.
+        Producer(transactional).init_transactions(WAIT_SECONDS_MAX)
         self._group_offset += 1
         consumer = self._consumer()
         consumer.commit(offsets=[TopicPartition(PLAIN, 0, self._group_offset)], asynchronous=False)
