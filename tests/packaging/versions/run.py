@@ -34,6 +34,7 @@ TESTS: Final = (
     "tests/unit/client/consume",
     "tests/unit/client/network",
     "tests/unit/client/produce",
+    "--ignore=tests/unit/client/produce/test_replaced_cluster.py",  # it needs the libraries for schemas
     "tests/unit/client/test_interrupts.py",  # versions of Python differ in where they handle signals
     "tests/unit/broker/rpc",
     "tests/unit/broker/security/sasl/test_oauth_bearer.py",
