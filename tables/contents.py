@@ -26,11 +26,19 @@ _CHOSEN_FIELDS_MAX: Final = 4000
 JSON_OBJECT: Final = r"\A(?:\xef\xbb\xbf)?\s*\{(?s:.*)\}\s*\z"
 _JSON_NULL: Final = r'\A\s*(?:null|\{\s*"schema"\s*:\s*null\s*,\s*"payload"\s*:\s*null\s*\})\s*\z'
 """Kafka Connect's JsonConverter reads both as a tombstone."""
+_OBJECT_START: Final = r'\A(?:\xef\xbb\xbf)?\s*\{\s*["}]'
+_SMALL_ID_START: Final = r"\A\x00\x00"
 _NO_MESSAGE: Final = "does not begin with the indexes of one of its schema's messages"
 _TOO_NEW: Final = "has fields or types that the columns lack; scan again, if need be with a larger sample_size"
 
 Problems = dict[int, str]
 """What is wrong with each bad row, by its number."""
+
+
+def is_text(values: pa.Array) -> pa.Array:
+    """Returns true for each value that begins neither like a JSON object nor like a schema id, and is not null."""
+    has_format = pc.match_substring_regex(values, f"{_OBJECT_START}|{_SMALL_ID_START}|{_JSON_NULL}")
+    return pc.invert(has_format).fill_null(False)
 
 
 class Contents:
@@ -39,6 +47,7 @@ class Contents:
     :param given: for records without a schema id
     :param sample: records that show which further schemas are used, and the fields of plain JSON
     :param known: the columns that a table has for them
+    :param inferred_count: how many fields of those were inferred from plain JSON
     :param earlier: one for the same subject, whose work on the registry's schemas is used again
     """
 
@@ -50,6 +59,7 @@ class Contents:
         given: Writer | None = None,
         timezone: str | None = None,
         known: pa.StructType | None = None,
+        inferred_count: int = 0,
         earlier: Contents | None = None,
     ) -> None:
         self.subject = subject
@@ -57,6 +67,7 @@ class Contents:
         self.given = given
         self._timezone = timezone
         self._known = known
+        self.inferred_count = inferred_count
         self._selected: Collection[str] | None = None
         self._inferred: PlainJson | None = None
         self._refused: dict[Writer, str] = {}
@@ -136,7 +147,8 @@ class Contents:
                 self._add_chosen(Writer(ConnectSchema(head)), self._next_suffix())
         is_needed = not self.union.sources or pc.match_substring_regex(plain, _JSON_NULL).false_count
         if self._part == "value" and len(plain) and is_needed:
-            self._inferred = infer(plain, self._known or pa.struct([]), self._timezone)
+            self._inferred = infer(plain, self._known or pa.struct([]), self._timezone, self.inferred_count)
+            self.inferred_count = self._inferred.inferred_count
             self._add(self.union, _INFERRED, self._next_suffix())
 
     def _is_json(self, connect_count: int, plain: pa.BinaryArray) -> bool:
@@ -146,6 +158,8 @@ class Contents:
             return connect_count > len(plain)
         if self._known:
             return True
+        if self._known is not None:  # a table's first records must be decoded as they would be in a later commit
+            return bool(connect_count or pc.match_substring_regex(plain, f"{_OBJECT_START}|{_JSON_NULL}").true_count)
         json_count = connect_count + pc.match_substring_regex(plain, f"{JSON_OBJECT}|{_JSON_NULL}").true_count
         return bool(json_count and 2 * json_count >= connect_count + len(plain))
 
@@ -153,7 +167,10 @@ class Contents:
         return f"v{len(self.union.sources) + 1}"
 
     def _add_chosen(self, writer: Writer, suffix: str) -> None:
-        """Adds a writer that a record has chosen, if there is room for its fields."""
+        """Adds the columns of a schema that a record names or contains, and that is no version of the subject.
+
+        Any producer can send such a record. So a schema is refused if it needs more than half of the free fields.
+        """
         with suppress(InvalidSchemaError):  # only its records fail
             taken = _paths(self.union.field().type) | _paths(self._known or pa.struct([]))
             added = _paths(self._type_of(writer)) - taken

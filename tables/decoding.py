@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from ..schemas.registry_client import RegistryClient
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError
 from ..schemas.wire_format import header_name
-from .contents import Contents, Problems
+from .contents import Contents, Problems, is_text
 from .framing import last_header
 from .raw import OWN, RAW
 from .sources import with_source
@@ -37,6 +37,10 @@ class KnownColumns(NamedTuple):
 
     key: pa.StructType
     value: pa.StructType
+    inferred_count: int
+    """How many fields of `value` were inferred from plain JSON."""
+    has_text: bool
+    """The table began with values that have no format. Further ones are not bad, even if it has got columns since."""
 
 
 class Decoded(NamedTuple):
@@ -89,8 +93,11 @@ class Decoder:
             given=None if schema is None else given_writer(schema),
             timezone=timezone,
             known=known.value if known else None,
+            inferred_count=known.inferred_count if known else 0,
             earlier=earlier.value if earlier else None,
         )
+        has_schema = schema is not None or any(writer.is_registered for writer in self.value.writers)
+        self.keeps_text = known is not None and known.has_text and not has_schema
         self.schema = pa.schema([*self.value.type, *self._own_fields()])
         self.width = _leaf_count(pa.struct(self.schema))
         self._listed_width = _listed_leaf_count(self.value.type)
@@ -117,13 +124,18 @@ class Decoder:
         object_counts = pc.count_substring(raw["_value"], b"{").fill_null(0).cast(pa.int64())
         return pc.add(pc.multiply(object_counts, self._listed_width), self.width)
 
+    def is_kept_text(self, raw: pa.RecordBatch) -> pa.Array:
+        """Returns true for each record whose value stays bytes beside the columns of others, and is not bad."""
+        return is_text(raw["_value"]) if self.keeps_text else pa.repeat(False, len(raw))
+
     def decode(self, raw: pa.RecordBatch, on_error: OnError = "raise") -> Decoded:
         """Returns one row for each record.
 
         :raises InvalidRecordError: a record is bad, and `on_error` is "raise"
         """
         keys, key_problems = self.key.decode(raw, finds_all_errors=on_error == "keep")
-        values, problems = self._decode_values(raw, on_error)
+        is_kept_text = self.is_kept_text(raw)
+        values, problems = self._decode_values(_without_values(raw, is_kept_text), on_error)
         for row, problem in key_problems.items():  # no column has the bytes of a bad key
             problems[row] = f"{problem}; it is 0x{raw['_key'][row].as_py().hex()}"
         if problems and on_error == "raise":
@@ -135,22 +147,21 @@ class Decoder:
         own["error"] = messages
         own["value"] = raw["_value"]
         fields = []
-        if values is not None:  # a good row has only its fields, and a bad row has only its bytes
-            own["deleted"] = pc.or_(own["deleted"], pc.and_(values.is_null(), messages.is_null()))
+        if values is not None:  # a row has either its fields or its bytes
+            has_bytes = pc.or_(messages.is_valid(), is_kept_text)
+            own["deleted"] = pc.or_(own["deleted"], pc.and_not(values.is_null(), has_bytes))
             if key_problems:
                 values = pc.if_else(messages.is_null(), values, None)
             fields = values.flatten()
             no_bytes = pa.nulls(len(raw), pa.binary())
-            own["value"] = pc.if_else(messages.is_valid(), raw["_value"], None) if problems else no_bytes
+            own["value"] = pc.if_else(has_bytes, raw["_value"], None) if has_bytes.true_count else no_bytes
         if keys is not None:
             own.update(zip(keys.type.names, keys.flatten(), strict=True))
         return Decoded(pa.RecordBatch.from_arrays([*fields, *own.values()], schema=self.schema), keys)
 
     def _decode_values(self, raw: pa.RecordBatch, on_error: OnError) -> tuple[pa.Array | None, Problems]:
         is_too_large = pc.greater(self._cells(raw), CELLS_MAX)
-        if is_too_large.true_count:
-            raw = raw.set_column(RAW.get_field_index("_value"), "_value", pc.if_else(is_too_large, None, raw["_value"]))
-        values, problems = self.value.decode(raw, finds_all_errors=on_error == "keep")
+        values, problems = self.value.decode(_without_values(raw, is_too_large), finds_all_errors=on_error == "keep")
         too_large = dict.fromkeys(pc.indices_nonzero(is_too_large).to_pylist(), "the value has too many objects")
         return values, problems | too_large
 
@@ -160,6 +171,12 @@ class Decoder:
         error = InvalidRecordError(f"{self.topic}, {place}: {problem}")
         error.add_note('With on_error="keep", such records become rows with the columns _error and _value.')
         return error
+
+
+def _without_values(raw: pa.RecordBatch, is_left_out: pa.Array) -> pa.RecordBatch:
+    if not is_left_out.true_count:
+        return raw
+    return raw.set_column(RAW.get_field_index("_value"), "_value", pc.if_else(is_left_out, None, raw["_value"]))
 
 
 def _messages(problems: Problems, count: int) -> pa.StringArray:

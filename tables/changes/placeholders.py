@@ -9,6 +9,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import heapq
+import json
+import re
 import uuid
 from collections import defaultdict
 from itertools import pairwise
@@ -39,6 +41,12 @@ def placeholders_in(rows: pa.Table, names: list[str]) -> dict[str, pa.Array]:
     """Returns which values are placeholders, for each of the named columns that has any."""
     masks = {name: _is_placeholder(rows[name]) for name in names if may_have_placeholders(rows[name].type)}
     return {name: mask for name, mask in masks.items() if mask.true_count}
+
+
+def has_placeholder_in_json(texts: pa.Array) -> pa.Array:
+    """Returns true for each compact JSON text that has a placeholder at any depth."""
+    forms = (json.dumps(form, separators=(",", ":")) for form in (*_TEXTS, str(_UUID), list(_BYTES)))
+    return pc.match_substring_regex(texts, "|".join(map(re.escape, forms)))
 
 
 def _is_placeholder(column: pa.ChunkedArray) -> pa.Array:

@@ -21,7 +21,7 @@ from ..framing import last_header
 from ..sources import source_of
 from .facts import new_facts
 from .keys import id_in_header, key_ids
-from .placeholders import placeholders_in
+from .placeholders import has_placeholder_in_json, placeholders_in
 
 NO_KEY: Final = "the change has no key; give the database's table a primary key, or set message.key.columns"
 _OLD_KEY_HEADER: Final = "__debezium.oldkey"
@@ -29,6 +29,10 @@ _NEW_KEY_HEADER: Final = "__debezium.newkey"
 _DELETE_MARK: Final = "__deleted"
 """A flattened delete is a row with this field if `delete.tombstone.handling.mode` is `rewrite`."""
 _NO_ROW: Final = "the change has no row in its field after; to keep envelopes, pass unwrap=False or --no-unwrap"
+_EXTRA_NOT_CHOSEN: Final = f"a chosen value goes into {EXTRA.name}; add that to the columns"
+_PLACEHOLDER_IN_EXTRA: Final = (
+    f"a large value in {EXTRA.name} was not sent again; send schemas, or use ALTER TABLE ... REPLICA IDENTITY FULL"
+)
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
 
@@ -104,7 +108,11 @@ class ChangeReader:
             operations = _field(values, "op", pa.string())
             is_marked = pc.equal(operations, "d")
             lsns = _field(_struct(values, "source"), "lsn", pa.int64())
-            rows = self._with_errors(rows, raw, operations)
+            rows = self._with_errors(rows, raw, self._envelope_problems(rows, raw, operations))
+        if self._extra is not None:
+            extras = self._wanted_extras(rows[self._extra])
+            rows = _with_column(rows, self._extra, extras)
+            rows = self._with_errors(rows, raw, self._extra_problems(extras))
         is_good = rows[f"{prefix}error"].is_null()
         is_delete = pc.and_(is_good, pc.or_(rows[f"{prefix}deleted"], is_marked.fill_null(False)))
         is_truncate = pc.and_(is_good, pc.equal(operations, "t").fill_null(False))
@@ -133,21 +141,32 @@ class ChangeReader:
         """Returns true for each row that has one in any column."""
         return reduce(pc.or_, self.placeholders_in(rows).values(), pa.repeat(False, len(rows)))
 
-    def _with_errors(self, rows: pa.RecordBatch, raw: pa.RecordBatch, operations: pa.Array) -> pa.RecordBatch:
-        """Makes the records bad that no table can be changed by."""
-        prefix = self.decoder.prefix
-        has_value = pc.invert(rows[f"{prefix}deleted"])
+    def _envelope_problems(self, rows: pa.RecordBatch, raw: pa.RecordBatch, operations: pa.Array) -> pa.Array:
+        """Returns a problem for each record that cannot change a table, and otherwise null."""
+        has_value = pc.invert(rows[f"{self.decoder.prefix}deleted"])
         is_unknown = pc.and_(has_value, pc.invert(pc.is_in(operations, _OPERATIONS)))
         lacks_row = pc.and_(pc.is_in(operations, _WITH_ROW), _struct(rows.to_struct_array(), "after").is_null())
         lacks_key = pc.and_(raw["_key"].is_null(), pc.not_equal(operations, "t"))
-        problems = pc.coalesce(
-            rows[f"{prefix}error"],
+        return pc.coalesce(
             pc.if_else(is_unknown, "the value is not a change event of Debezium", None),
             pc.if_else(pc.and_(lacks_row, self._unwraps), _NO_ROW, None),
             pc.if_else(lacks_key, NO_KEY, None),
         )
-        rows = _with_column(rows, f"{prefix}error", problems)
-        return _with_column(rows, f"{prefix}value", pc.if_else(problems.is_valid(), raw["_value"], None))
+
+    def _extra_problems(self, extras: pa.Array) -> pa.Array:
+        """Returns a problem for each record whose values without a column would be lost or wrong."""
+        if self._selected is not None and EXTRA.name not in self._selected:
+            return pc.if_else(extras.is_valid(), _EXTRA_NOT_CHOSEN, None)
+        if self.has_envelopes and not self._unwraps:  # events keep their placeholders
+            return pa.nulls(len(extras), pa.string())
+        return pc.if_else(has_placeholder_in_json(extras), _PLACEHOLDER_IN_EXTRA, None)
+
+    def _with_errors(self, rows: pa.RecordBatch, raw: pa.RecordBatch, problems: pa.Array) -> pa.RecordBatch:
+        """Makes the records bad that have a problem."""
+        error = f"{self.decoder.prefix}error"
+        value = f"{self.decoder.prefix}value"
+        rows = _with_column(rows, error, pc.coalesce(rows[error], problems))
+        return _with_column(rows, value, pc.if_else(problems.is_valid(), raw["_value"], rows[value]))
 
     def _old_keys(self, raw: pa.RecordBatch) -> pa.Array:
         headers = last_header(raw, _OLD_KEY_HEADER)
@@ -159,13 +178,20 @@ class ChangeReader:
     def _unwrapped(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         columns = _struct(rows.to_struct_array(), "after").flatten()
         if len(columns) < len(self.fields):
-            extras = [None if text is None else self._extra_of_row(text) for text in rows[self._extra].to_pylist()]
-            columns.append(pa.array(extras, pa.string()))
+            columns.append(rows[self._extra])
         return pa.RecordBatch.from_arrays([*columns, *(rows[field.name] for field in self._own)], schema=self.schema)
+
+    def _wanted_extras(self, extras: pa.Array) -> pa.Array:
+        """Returns those parts of `_extra` that belong to the rows. Envelopes are always decoded completely."""
+        if not self.has_envelopes:
+            return extras
+        texts = [None if text is None else self._extra_of_row(text) for text in extras.to_pylist()]
+        return pa.array(texts, pa.string())
 
     def _extra_of_row(self, extra_of_envelope: str) -> str | None:
         extra = parse(extra_of_envelope.encode())
-        extra = extra.get("after") if isinstance(extra, dict) else None
+        if self._unwraps:
+            extra = extra.get("after") if isinstance(extra, dict) else None
         if isinstance(extra, dict) and self._selected is not None:
             extra = {name: value for name, value in extra.items() if name in self._selected}
         return dump(extra) if extra else None

@@ -114,15 +114,17 @@ class Shape:
 
     :param known: the columns of a table, whose types are kept
     :param timezone: for the texts without a zone in a known column of times
+    :param inferred_count: how many of the known fields were inferred, at most. Only those count towards the limit.
     """
 
-    def __init__(self, known: pa.StructType, timezone: str | None) -> None:
+    def __init__(self, known: pa.StructType, timezone: str | None, inferred_count: int) -> None:
         self._timezone = timezone
-        self._field_count = 0
+        self.field_count = 0
         self._blank_count = 0
         self._allowance = 0
         self.root = Fields("$", level=0)
         self._add_known(self.root, pa.struct([column for column in known if column.name != EXTRA.name]))
+        self.field_count = min(self.field_count, inferred_count)
         self.needs_extra = False
         self.is_limited = False
         """A field got no column because of a limit."""
@@ -131,7 +133,7 @@ class Shape:
 
     def learn(self, record: dict[str, Any]) -> None:
         """Adds the columns that a parsed record needs."""
-        self._allowance = (FIELDS_MAX - self._field_count) // 2
+        self._allowance = (FIELDS_MAX - self.field_count) // 2
         self._learn_members(self.root, record)
 
     def _learn_members(self, fields: Fields, members: dict[str, Any]) -> None:
@@ -174,7 +176,7 @@ class Shape:
         self._learn_within(column, leaves)
         if isinstance(leaf, Fields) and not leaf.columns:  # Parquet has no empty struct
             return False
-        self._field_count += 1
+        self.field_count += 1
         fields.add(column)
         return True
 
@@ -198,7 +200,7 @@ class Shape:
                 depth += 1
                 leaf_type = leaf_type.value_type
             leaf = self._known_leaf(leaf_type, f"{fields.path}.{source}", fields.level + depth + 1)
-            self._field_count += 1
+            self.field_count += 1
             if leaf is None:
                 fields.reserve(field.name, source)
             else:

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from ...schemas.schema import InvalidRecordError
 from .casts import map_items
 from .json_reader import JsonReader, are_usual
-from .json_shape import Column, Fields, Shape, is_blank, leaves_of
+from .json_shape import FIELDS_MAX, Column, Fields, Shape, is_blank, leaves_of
 from .json_types import BAD_NAME, EXTRA, Part
 from .json_values import Place, add_extra, array_of, converted, dump, parse
 
@@ -21,12 +21,15 @@ ENVELOPE_FIELDS: Final = frozenset({"before", "after", "source", "op"})
 _FIRST_EXAMPLES: Final = 8
 
 
-def infer(data: pa.BinaryArray, known: pa.StructType, timezone: str | None) -> PlainJson:
+def infer(
+    data: pa.BinaryArray, known: pa.StructType, timezone: str | None, inferred_count: int = FIELDS_MAX
+) -> PlainJson:
     """Returns a reader that has a place for every member of those records that are JSON objects.
 
     :param known: the columns of a table. They keep their types, and only what they cannot hold is inferred.
+    :param inferred_count: the `inferred_count` of the reader that last added to the table
     """
-    shape = Shape(known, timezone)
+    shape = Shape(known, timezone, inferred_count)
     while True:
         widenings = shape.widenings
         _learn(shape, data)
@@ -65,6 +68,7 @@ class PlainJson(JsonReader):
         self._wider_shape: Shape | None = None
         self.type = pa.struct([*shape.root.type, *[EXTRA] * self._has_extra])
         self.blank_names = frozenset(shape.root.blanks)
+        self.inferred_count = shape.field_count
 
     def _row(self, value: Any) -> Any:
         if not isinstance(value, dict):

@@ -17,7 +17,9 @@ import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
 from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, is_event
+from ..contents import is_text
 from ..decoding import Decoder, KnownColumns, seem_to_name_schemas
+from ..formats.json_shape import FIELDS_MAX
 from ..formats.json_types import EXTRA
 from ..selection import columns_named
 from ..sources import source_of, with_source
@@ -31,6 +33,8 @@ logger = logging.getLogger(__name__)
 
 _NEEDS_REGISTRY: Final = "klamm.needs-registry"
 _HAS_ENVELOPES: Final = "klamm.envelopes"
+_HAS_TEXT: Final = "klamm.text"
+_INFERRED_FIELDS: Final = "klamm.inferred-fields"
 _OWN: Final = os.urandom(16).hex()
 """The decoder's prefix. With a known one, a single record with a field such as `_key` would stop the sink for good."""
 _SUFFIX: Final = "_field"
@@ -96,10 +100,10 @@ class RowMaker:
         :raises SinkError: the records seem to need a registry that the sink does not have
         """
         has_envelopes = isinstance(table, UpsertTable) and self._has_envelopes(raw, table)
-        known = _known_columns(table, is_unwrapped=has_envelopes and self._options.unwrap)
+        known = _known_columns(table, raw, is_unwrapped=has_envelopes and self._options.unwrap)
         decoder = self._new_decoder(raw, known)
         is_first = _NEEDS_REGISTRY not in table.properties
-        if is_first and self._expects_ids and not decoder.value.type.num_fields and seem_to_name_schemas(raw):
+        if is_first and self._expects_ids and not _uses_registry(decoder) and seem_to_name_schemas(raw):
             lack = "no registry is known" if self._registry is None else "the registry does not have them"
             advice = f"{_REGISTRY_ADVICE}, or {_RAW_ADVICE}"
             raise SinkError(f"the values of {self._topic} seem to name schemas, but {lack}; {advice}")
@@ -149,7 +153,8 @@ class RowMaker:
         error_column = f"{table.prefix}error"
         problems = rows[error_column]  # a message for each bad row, and null for each good one
         if not reader.decoder.value.type.num_fields and _value_columns(table) and not self._options.raw:
-            problems = pc.coalesce(problems, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
+            is_undecoded = pc.and_not(raw["_value"].is_valid(), reader.decoder.is_kept_text(raw))
+            problems = pc.coalesce(problems, pc.if_else(is_undecoded, _NOT_DECODED, None))
         is_incomplete = lacks_required(rows, table.iceberg.schema())
         if facts is None:
             is_rejected = is_incomplete
@@ -215,13 +220,19 @@ def _other_forms(raw: pa.RecordBatch, decoded: pa.Table, reader: ChangeReader, t
 
 
 def _properties(reader: ChangeReader, stored: Mapping[str, str]) -> dict[str, str]:
-    """Returns what the records have shown, once they have fields."""
-    value = reader.decoder.value
-    if not any(field.name != EXTRA.name for field in value.type):
-        return {}
-    has_named_schema = any(writer.is_registered for writer in value.writers if writer != value.given)
-    needs_registry = has_named_schema or stored.get(_NEEDS_REGISTRY) == "true"
-    return {_NEEDS_REGISTRY: str(needs_registry).lower(), _HAS_ENVELOPES: str(reader.has_envelopes).lower()}
+    """Returns what the records have shown about the topic."""
+    decoder = reader.decoder
+    properties = {_HAS_TEXT: "true"} if decoder.keeps_text else {}
+    if any(field.name != EXTRA.name for field in decoder.value.type):
+        needs_registry = _uses_registry(decoder) or stored.get(_NEEDS_REGISTRY) == "true"
+        properties[_NEEDS_REGISTRY] = str(needs_registry).lower()
+        properties[_HAS_ENVELOPES] = str(reader.has_envelopes).lower()
+        properties[_INFERRED_FIELDS] = str(decoder.value.inferred_count)
+    return properties
+
+
+def _uses_registry(decoder: Decoder) -> bool:
+    return any(writer.is_registered for writer in decoder.value.writers if writer != decoder.value.given)
 
 
 def _undecoded(raw: pa.RecordBatch, rows: pa.Table, problems: pa.ChunkedArray, prefix: str) -> pa.Table:
@@ -238,7 +249,7 @@ def _value_columns(table: SinkTable) -> list[pa.Field]:
     return [column for column in table.value_columns() if column.name != EXTRA.name]
 
 
-def _known_columns(table: SinkTable, *, is_unwrapped: bool) -> KnownColumns:
+def _known_columns(table: SinkTable, raw: pa.RecordBatch, *, is_unwrapped: bool) -> KnownColumns:
     """Returns the table's columns under the names that the records have for them."""
     columns = []
     for column in _value_columns(table):
@@ -248,7 +259,10 @@ def _known_columns(table: SinkTable, *, is_unwrapped: bool) -> KnownColumns:
     if is_unwrapped and columns:
         value = pa.struct({"before": value, "after": value})
     key_columns = [column.with_name(column.name.removeprefix(table.prefix)) for column in _key_columns(table)]
-    return KnownColumns(pa.struct(key_columns), value)
+    inferred_count = int(table.properties.get(_INFERRED_FIELDS, FIELDS_MAX if columns else 0))
+    begins_with_text = not columns and 2 * is_text(raw["_value"]).true_count > raw["_value"].is_valid().true_count
+    has_text = begins_with_text or table.properties.get(_HAS_TEXT) == "true"
+    return KnownColumns(pa.struct(key_columns), value, inferred_count, has_text)
 
 
 def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:

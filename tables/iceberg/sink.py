@@ -34,6 +34,7 @@ from .catalog import NAMESPACE, may_pass, open_catalog
 from .metrics import Progress
 from .pending import COMMIT_BYTES, Part, Pending
 from .rows import RowMaker, RowOptions, Rows
+from .table import TableSettings
 from .tables import SinkTables
 from .waiting import without_waiting
 
@@ -202,17 +203,15 @@ class Sink(ConsumerRebalanceListener):
             self._table.commit(None, {}, {name.partition: offset for name, offset in starts.items()})
 
     def _open_tables(self) -> None:
-        self._tables = SinkTables(
-            self._catalog,
-            self._progress.table,
+        settings = TableSettings(
             self._topic,
             self._topic_id,
-            upsert=self._upsert,
             prefix=self._prefix,
             unwrap=self._row_options.unwrap,
             raw=self._row_options.raw,
             earlier_ids=self._earlier_ids,
         )
+        self._tables = SinkTables(self._catalog, self._progress.table, settings, upsert=self._upsert)
         self._table = self._tables.main
 
     def _retrying(self, action: Callable[[], None], attempts: float) -> None:

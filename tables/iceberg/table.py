@@ -50,43 +50,39 @@ class Staged(NamedTuple):
     """The size of their rows in memory."""
 
 
-class SinkTable:
-    """Opens the table `name`, or creates it. An offset is that of the next record that the table lacks.
+class TableSettings(NamedTuple):
+    """The topic of a table, and those arguments of `sink` that must not change."""
 
-    :param earlier_ids: the topics whose offsets this one continues. The next commit takes their table over, and it then
-        refuses their sinks, because those topics may have got other records at the same offsets.
-    :param unwrap: the argument of `sink`, which must not change
-    :param raw: likewise
-    """
+    topic: str
+    topic_id: str
+    prefix: str = "_"
+    unwrap: bool = True
+    raw: bool = False
+    earlier_ids: Collection[str] = ()
+    """The topics whose offsets this one continues. The next commit takes their table over, and it then refuses their
+    sinks, because those topics may have got other records at the same offsets."""
+
+
+class SinkTable:
+    """Opens the table `name`, or creates it. An offset is that of the next record that the table lacks."""
 
     mode = "append"
 
-    def __init__(
-        self,
-        catalog: Catalog,
-        name: str,
-        topic: str,
-        topic_id: str,
-        *,
-        prefix: str = "_",
-        unwrap: bool = True,
-        raw: bool = False,
-        earlier_ids: Collection[str] = (),
-    ):
+    def __init__(self, catalog: Catalog, name: str, settings: TableSettings) -> None:
         self.name = name
-        self.topic_id = topic_id
-        self._earlier_ids = earlier_ids
-        self.prefix = prefix
-        self.own_names = frozenset(prefix + name for name in _OWN_NAMES)
+        self.topic_id = settings.topic_id
+        self._earlier_ids = settings.earlier_ids
+        self.prefix = settings.prefix
+        self.own_names = frozenset(self.prefix + name for name in _OWN_NAMES)
         """Those of the columns that are not for fields of the values."""
         self._settings = {
-            "klamm.topic": topic,
-            _TOPIC_ID: topic_id,
+            "klamm.topic": settings.topic,
+            _TOPIC_ID: settings.topic_id,
             "klamm.mode": self.mode,
-            "klamm.prefix": prefix,
-            "klamm.unwrap": str(unwrap).lower(),
+            "klamm.prefix": settings.prefix,
+            "klamm.unwrap": str(settings.unwrap).lower(),
         }
-        self._row_settings = {"klamm.raw": str(raw).lower()}
+        self._row_settings = {"klamm.raw": str(settings.raw).lower()}
         """These are fixed by the first rows, so that a sink that was refused for want of one can still be given it."""
         self.iceberg = self._open(catalog)
         if self.iceberg.format_version != 2:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from functools import partial
+from collections.abc import Mapping
 from typing import Final
 
 from pyiceberg.catalog import Catalog
 
 from .rows import Rows
-from .table import SinkTable
+from .table import SinkTable, TableSettings
 from .upsert import UpsertTable
 
 _ERRORS: Final = "_errors"
@@ -17,40 +16,18 @@ _DELETED_KEYS: Final = "_deleted_keys"
 
 
 class SinkTables:
-    """Opens the table `name`, or creates it. `SinkTable` describes the arguments."""
+    """Opens the table `name`, or creates it."""
 
-    def __init__(
-        self,
-        catalog: Catalog,
-        name: str,
-        topic: str,
-        topic_id: str,
-        *,
-        upsert: bool,
-        prefix: str = "_",
-        unwrap: bool = True,
-        raw: bool = False,
-        earlier_ids: Collection[str] = (),
-    ) -> None:
+    def __init__(self, catalog: Catalog, name: str, settings: TableSettings, *, upsert: bool) -> None:
         self._catalog = catalog
         self._name = name
-        self._open_beside = partial(SinkTable, topic=topic, topic_id=topic_id, prefix=prefix, earlier_ids=earlier_ids)
+        self._settings_beside = settings._replace(unwrap=True, raw=False)
         self._beside: dict[str, SinkTable] = {}
         self.main: SinkTable
         if upsert:
-            self.main = UpsertTable(
-                catalog,
-                name,
-                topic,
-                topic_id,
-                prefix=prefix,
-                unwrap=unwrap,
-                raw=raw,
-                earlier_ids=earlier_ids,
-                deleted_keys=self._deleted_keys,
-            )
-        else:
-            self.main = SinkTable(catalog, name, topic, topic_id, prefix=prefix, raw=raw, earlier_ids=earlier_ids)
+            self.main = UpsertTable(catalog, name, settings, self._deleted_keys)
+        else:  # only an upsert unwraps, so the option may change
+            self.main = SinkTable(catalog, name, settings._replace(unwrap=True))
 
     def commit(
         self, rows: Rows | None, begun: Mapping[int, int], reached: Mapping[int, int], *, partition_count: int
@@ -92,5 +69,5 @@ class SinkTables:
 
     def _table_beside(self, suffix: str) -> SinkTable:
         if suffix not in self._beside:
-            self._beside[suffix] = self._open_beside(self._catalog, self._name + suffix)
+            self._beside[suffix] = SinkTable(self._catalog, self._name + suffix, self._settings_beside)
         return self._beside[suffix]

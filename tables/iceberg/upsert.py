@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from pyiceberg.catalog import Catalog
 from pyiceberg.table import FileScanTask
 
 from ..changes.facts import last_of_each_key, new_facts, surviving
@@ -18,7 +19,7 @@ from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, p
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
-from .table import REWRITTEN_AT, SinkTable, Staged
+from .table import REWRITTEN_AT, SinkTable, Staged, TableSettings
 
 logger = logging.getLogger(__name__)
 
@@ -42,8 +43,10 @@ class UpsertTable(SinkTable):
 
     mode = "upsert"
 
-    def __init__(self, *arguments: Any, deleted_keys: Callable[[bool], SinkTable | None], **options: Any) -> None:
-        super().__init__(*arguments, **options)
+    def __init__(
+        self, catalog: Catalog, name: str, settings: TableSettings, deleted_keys: Callable[[bool], SinkTable | None]
+    ) -> None:
+        super().__init__(catalog, name, settings)
         self._deleted_keys = deleted_keys
         self.lost_values = 0
         """How many placeholders in its commits have become null."""

@@ -10,6 +10,7 @@ from harness.iceberg import read_twice
 from harness.raw_records import Record, raw_batch
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.rows import RowMaker, RowOptions
+from klamm.tables.iceberg.table import TableSettings
 from klamm.tables.iceberg.tables import SinkTables
 
 
@@ -28,10 +29,8 @@ class SinkLake:
         self._options = RowOptions(**defaults | options)
 
     def open(self) -> SinkTables:
-        options = self._options
-        return SinkTables(
-            self.catalog, "default.t", "t", "id", upsert=self._upsert, unwrap=options.unwrap, raw=options.raw
-        )
+        settings = TableSettings("t", "id", unwrap=self._options.unwrap, raw=self._options.raw)
+        return SinkTables(self.catalog, "default.t", settings, upsert=self._upsert)
 
     def commit(self, *records: Record | dict[str, Any] | bytes | None, tables: SinkTables | None = None) -> None:
         """Commits records. Anything else than a `Record` is the value of one."""

@@ -142,3 +142,30 @@ def test_an_upsert_refuses_a_table_that_has_rows_of_others(tmp_path: Path) -> No
     lake.catalog.create_table("default.t", rows.schema).append(rows)
     with pytest.raises(SinkError, match="empty table"):
         lake.open()
+
+
+@pytest.mark.parametrize("cut", [1, 2, 3, 4])
+@pytest.mark.parametrize("upsert", [False, True])
+def test_json_among_text_gives_the_same_rows_wherever_the_commit_falls(tmp_path: Path, upsert: bool, cut: int) -> None:
+    values = [b"on", b"off", {"id": 1}, b"on", b"\0\1\2\3\4\5"]
+    records = [Record(value, b"%d" % number) for number, value in enumerate(values)]
+    lake = SinkLake(tmp_path, upsert=upsert)
+    lake.commit(*records[:cut])
+    lake.commit(*records[cut:])
+    assert lake.read("id", "_value") == [(None, b"on"), (None, b"off"), (1, None), (None, b"on"), (None, values[4])]
+    assert lake.bad_count == 0
+
+
+def test_damaged_json_is_bad_even_if_the_table_began_with_text(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path)
+    lake.commit(b"hello")
+    lake.commit({"id": 1}, b'{"id": 2')
+    assert lake.bad_count == 1
+
+
+def test_a_wide_inline_schema_leaves_room_for_plain_fields(tmp_path: Path) -> None:
+    wide = struct(*(field(f"f{number}", "int32") for number in range(1000)))
+    lake = SinkLake(tmp_path)
+    lake.commit(Record(with_schema(wide, {"f0": 1})))
+    lake.commit({"id": 7})
+    assert "id" in lake.field_names()

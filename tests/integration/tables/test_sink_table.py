@@ -18,7 +18,7 @@ from harness.iceberg import read_twice
 from klamm.tables.iceberg import SinkError, upkeep
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.columns import storable
-from klamm.tables.iceberg.table import SinkTable
+from klamm.tables.iceberg.table import SinkTable, TableSettings
 from klamm.tables.iceberg.tables import SinkTables
 from pyiceberg.exceptions import CommitStateUnknownException
 
@@ -35,7 +35,8 @@ class Lake:
         self.folder = folder
 
     def open(self, name: str = "orders", *, upsert: bool = False, topic_id: str = "id") -> SinkTable:
-        return SinkTables(FolderCatalog(self.folder), f"default.{name}", "orders", topic_id, upsert=upsert).main
+        settings = TableSettings("orders", topic_id)
+        return SinkTables(FolderCatalog(self.folder), f"default.{name}", settings, upsert=upsert).main
 
     def read(self, *columns: str) -> list[tuple[Any, ...]]:
         return read_twice(self.folder / "orders", *(columns or ("_partition", "_offset")))

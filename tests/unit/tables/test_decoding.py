@@ -103,9 +103,9 @@ def test_a_bad_record_changes_no_other_row(registry: Registry) -> None:
     huge = good[:6] + b"\xfe\xff\xff\xff\xff\x7f"  # a length that the record cannot have
     bad = [good[:-1], good + b"\0", good[:-1] + b"\xff", huge, frame(99, good[5:]), b'{"id": 1}', b"", good[:3]]
     batch = raw(good, *(value for each in bad for value in (each, good)))
-    found = rows(Decoder("t", registry, sample=batch), batch, "id", "note", "_value", "_error")
-    assert found[::2] == [(1, "ab", None, None)] * 9
-    assert [(*row[:3], bool(row[3])) for row in found[1::2]] == [(None, None, each, True) for each in bad]
+    decoded = rows(Decoder("t", registry, sample=batch), batch, "id", "note", "_value", "_error")
+    assert decoded[::2] == [(1, "ab", None, None)] * 9
+    assert [(*row[:3], bool(row[3])) for row in decoded[1::2]] == [(None, None, value, True) for value in bad]
     with pytest.raises(InvalidRecordError, match="partition 7, offset 1:"):
         Decoder("t", registry).decode(batch)
 
@@ -137,9 +137,9 @@ def test_keys_are_decoded_if_they_have_a_subject(registry: Registry) -> None:
     value, other = registry.avro(V1, {"id": 1}), registry.avro('"string"', "k", "other-key")
     assert rows(Decoder("t", registry, sample=raw(value, keys=[other])), raw(value, keys=[other]), "_key") == [(other,)]
     batch = raw(value, value, None, value, keys=[registry.avro('"string"', "k", "t-key"), None, other, b"\xab"])
-    found = rows(Decoder("t", registry), batch, "_key", "id", "_value", "_error")
-    assert [row[:3] for row in found] == [("k", 1, None), (None, 1, None), ("k", None, None), (None, None, value)]
-    assert "0xab" in found[3][3]
+    decoded = rows(Decoder("t", registry), batch, "_key", "id", "_value", "_error")
+    assert [row[:3] for row in decoded] == [("k", 1, None), (None, 1, None), ("k", None, None), (None, None, value)]
+    assert "0xab" in decoded[3][3]
 
 
 def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> None:
@@ -177,8 +177,8 @@ def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> No
     with pytest.raises(InvalidRecordError, match="timezone="):
         Decoder("t", registry).decode(raw(good))
     batch = raw(*[good] * 8, frame(schema_id, b'{"at": ["2030-10-27T02:30:00"]}'))  # that hour occurs twice
-    found = rows(Decoder("t", registry, timezone="Europe/Vienna"), batch, "at")
-    assert found == [([datetime(2030, 1, 1, 12, tzinfo=UTC)] * 2,)] * 8 + [(None,)]
+    decoded = rows(Decoder("t", registry, timezone="Europe/Vienna"), batch, "at")
+    assert decoded == [([datetime(2030, 1, 1, 12, tzinfo=UTC)] * 2,)] * 8 + [(None,)]
     with pytest.raises(ValueError, match="Atlantis"):
         Decoder("t", registry, timezone="Atlantis")
 

@@ -19,11 +19,15 @@ from klamm.tables.decoding import Decoder
 pytestmark = pytest.mark.slow
 
 
-def latest(records: Sequence[Record], *columns: str, unwrap: bool = True) -> list[tuple[Any, ...]]:
+def latest(
+    records: Sequence[Record], *columns: str, unwrap: bool = True, selects: bool = False
+) -> list[tuple[Any, ...]]:
     raw = raw_batch(records).sort_by([("_partition", "descending"), ("_offset", "ascending")])
     batches = [raw[start : start + 40] for start in range(0, len(raw), 40)]
     decoder = Decoder("t", None, sample=raw)
     reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=unwrap)
+    if selects:
+        reader.select(columns)
     last = Latest(reader, lambda: iter(batches))
     rows = pa.concat_tables(last.rows_in(batch, "raise") for batch in batches)
     return [tuple(row.values()) for row in rows.select(columns).to_pylist()]
@@ -135,3 +139,18 @@ def test_an_envelope_whose_row_is_a_text_can_only_be_kept() -> None:
     assert latest(records, "after", unwrap=False) == [('{"_id": 1}',)]
     with pytest.raises(InvalidRecordError, match="unwrap"):
         latest(records, "_key")
+
+
+@pytest.mark.parametrize(("unwrap", "fitting", "mixed"), [(True, "id", "tags"), (False, "op", "after")])
+def test_a_chosen_value_without_a_column_is_not_dropped(unwrap: bool, fitting: str, mixed: str) -> None:
+    records = [Record(event("c", {"id": 1, "tags": [1]}), b"1"), Record(event("c", {"id": 2, "tags": [1, "a"]}), b"2")]
+    assert len(latest(records, fitting, unwrap=unwrap, selects=True)) == 2
+    with pytest.raises(InvalidRecordError, match="_extra"):
+        latest(records, mixed, unwrap=unwrap, selects=True)
+
+
+@pytest.mark.parametrize("is_flattened", [False, True])
+def test_a_placeholder_without_a_column_is_not_taken_for_a_value(is_flattened: bool) -> None:
+    row = {"text": "short", "TEXT": PLACEHOLDER}
+    with pytest.raises(InvalidRecordError, match="REPLICA IDENTITY FULL"):
+        latest([Record(row if is_flattened else event("u", row), b"1")], "text")
