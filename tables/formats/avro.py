@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import struct
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -29,6 +30,7 @@ from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, Sc
 from . import ALIASES, BadRecordsError, Columns
 from .avro_bytes import BareBytes
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
+from .binary import are_utf8, content_and_offsets
 from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
 from .connect_types import LogicalType, logical_type
 
@@ -119,16 +121,22 @@ class _Column(NamedTuple):
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         if not len(data):
             return pa.nulls(0, self.type)
-        data = data.cast(pa.large_binary())
-        _, offset_buffer, content = data.buffers()
-        # The array may be a slice. It has one offset of 8 bytes for each record, and one more for the end.
-        offset_bytes = memoryview(offset_buffer)[data.offset * 8 : (data.offset + len(data) + 1) * 8]
-        offsets = offset_bytes.cast("q").tolist()
+        content, offsets = content_and_offsets(data)
         cursor = Cursor(content[offsets[0] : offsets[-1]].to_pybytes())
         node = _node(self)
-        if problems := cursor.read_all(node, offsets, EMPTY_ITEMS_MAX):
+        if problems := cursor.read_all(node, list(offsets), EMPTY_ITEMS_MAX):
             raise BadRecordsError(problems)
-        return _array(self, node, pa.py_buffer(cursor.data))
+
+        joined = pa.py_buffer(cursor.data)
+        try:
+            return _array(self, node, joined)
+        except InvalidRecordError:
+            for position, path in _invalid_strings(self, node, joined):
+                index = bisect_right(offsets, offsets[0] + position) - 1
+                problems.setdefault(index, f"{path} is not a valid string")
+            if problems:
+                raise BadRecordsError(problems) from None
+            raise
 
     def encode(self, values: pa.Array) -> list[bytes]:
         values = unpacked(values, self.type)
@@ -239,7 +247,7 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
         return column.logical.decode(_array(column.children[0], node, data), column.path)
     if isinstance(node, Texts):
         return pa.array([json.dumps(value, ensure_ascii=False, separators=(",", ":")) for value in node.values])
-    notes = pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
+    notes = _notes_of(node)
     arrays = [_array(child, child_node, data) for child, child_node in zip(column.children, node.children, strict=True)]
     if column.kind == "record":
         return pa.StructArray.from_arrays(arrays, type=column.type) if arrays else pa.repeat(True, node.count)
@@ -256,6 +264,31 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
         return lists
     require(not has_repeated_keys(lists, arrays[0]), f"{column.path} has a key twice")
     return pa.MapArray.from_arrays(offsets, *arrays)
+
+
+def _notes_of(node: Node) -> pa.Array:
+    return pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
+
+
+def _spans(notes: pa.Array, data: pa.Buffer) -> pa.Array:
+    """Returns the bytes of each value. `notes` has its start and its end in `data`."""
+    values_and_gaps = pa.Array.from_buffers(pa.large_binary(), len(notes) - 1, [None, notes.buffers()[1], data])
+    return values_and_gaps.take(pa.arange(0, len(notes), 2))
+
+
+def _invalid_strings(column: _Column, node: Node, data: pa.Buffer) -> Iterator[tuple[int, str]]:
+    """Yields the position in `data` and the path of each string that is not UTF-8, at any depth."""
+    if column.logical:
+        yield from _invalid_strings(column.children[0], node, data)
+    elif column.kind == "string" and node.count:
+        notes = _notes_of(node)
+        starts = notes.take(pa.arange(0, len(notes), 2))
+        is_invalid = pc.invert(are_utf8(_spans(notes, data)))
+        for start in starts.filter(is_invalid).to_pylist():
+            yield start, column.path
+    else:
+        for child, child_node in zip(column.children, node.children, strict=True):
+            yield from _invalid_strings(child, child_node, data)
 
 
 def _union_array(column: _Column, notes: pa.Array, arrays: list[pa.Array]) -> pa.Array:
@@ -277,9 +310,7 @@ def _scalar_array(column: _Column, notes: pa.Array, data: pa.Buffer) -> pa.Array
         return pa.array(column.schema.symbols, pa.string()).take(notes)
     if column.kind in ("int", "long"):
         return notes.cast(_PRIMITIVES[column.kind]).view(column.type)
-    # As offsets, the notes describe the values and the gaps between them.
-    spans = pa.Array.from_buffers(pa.large_binary(), len(notes) - 1, [None, notes.buffers()[1], data])
-    raw = spans.take(pa.arange(0, len(notes), 2))
+    raw = _spans(notes, data)
     if pa.types.is_decimal(column.type):
         items = [
             int.from_bytes(unscaled, signed=True).to_bytes(16, "little", signed=True) for unscaled in raw.to_pylist()

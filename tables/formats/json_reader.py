@@ -7,8 +7,9 @@ refuses a batch, a regular expression picks the usual records for it, and Python
 from __future__ import annotations
 
 import json
+import re
 from abc import ABC, abstractmethod
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -18,16 +19,21 @@ import pyarrow.json
 
 from ...schemas.schema import InvalidRecordError
 from . import BadRecordsError
+from .binary import MULTIBYTE_CHARACTER, content_and_offsets
 from .json_types import Part
 from .json_values import finished, is_read_fast, parse, read_type
 
 _FAST_RECORDS_MIN: Final = 8
+_SEARCHED_RECORDS_MAX: Final = 128
+"""A call of pyarrow's reader takes time for all of its input, even if it stops at the first record."""
+_REFUSED_ROW: Final = re.compile(r" in row (\d+)\Z")
+"""How pyarrow's error for a repeated name ends. Only speed depends on it, since Python's parser decides."""
 
 # These patterns match bytes. They leave out valid values that pyarrow's reader might refuse or round.
 _SPACE: Final = r"[ \t\r\n]*"
 _CHARACTERS: Final = (
     r"[\x20\x21\x23-\x5b\x5d-\x7f]",
-    r"[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}",
+    MULTIBYTE_CHARACTER,
     r'\\["\\/bfnrt]',
     r"\\u(?i:[0-9a-ce-f][0-9a-f]{3}|d[0-7][0-9a-f]{2}|d[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2})",
 )
@@ -35,6 +41,11 @@ _STRING: Final = f'"(?:{"|".join(_CHARACTERS)})*"'
 _INT32: Final = r"-?(?:0|[1-9]\d{0,8})"
 _INT64: Final = r"-?(?:0|[1-9]\d{0,17}|[1-8]\d{18})"
 _DOUBLE: Final = r"-?(?:0|[1-9]\d{0,14})(?:\.\d+)?(?:[eE]-\d\d?)?|-?\d(?:\.\d+)?[eE]\+?(?:\d|1[0-4])"
+
+# Between two separators there is one name, scalar or empty container, with the brackets that open or close around it.
+_TOKEN: Final = rf"{_STRING}|[-+.\w]+|\[{_SPACE}\]|\{{{_SPACE}\}}"
+_BRACKETED_TOKEN: Final = rf"[\[{{\s]*(?:{_TOKEN})[\]}}\s]*"
+_VALID_COMMAS: Final = rf"\A{_BRACKETED_TOKEN}(?:[,:]{_BRACKETED_TOKEN})*\z"
 
 
 class JsonReader(ABC):
@@ -88,9 +99,8 @@ class JsonReader(ABC):
             texts = pc.ascii_trim(data.cast(pa.string()), " \t\r\n")
             # No JSON value contains "}\n{". So each record is at least one row, and the count shows that it is one.
             if pc.all(pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))).as_py():
-                lines = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), "\n")[0].as_buffer()
-                options = pyarrow.json.ReadOptions(use_threads=False, block_size=lines.size + 1)
-                table = pyarrow.json.read_json(pa.BufferReader(lines), options, self._parse_options())
+                lines, offsets = _as_lines(texts.cast(pa.binary()))
+                table = _read_lines(lines[: offsets[-1]], self._parse_options())
                 if table.num_rows == len(data):
                     return self._from_fast(finished(self._selected_in(table), self._root, is_fast=True))
         return None
@@ -108,9 +118,7 @@ class JsonReader(ABC):
     def _selected_in(self, table: pa.Table) -> pa.StructArray:
         """Returns all fields of the root, with nulls in those that are not selected."""
         columns = {
-            name: table[name].combine_chunks()
-            if self._selected is None or name in self._selected
-            else pa.nulls(len(table))
+            name: _as_array(table[name]) if self._selected is None or name in self._selected else pa.nulls(len(table))
             for name in self._root.children
         }
         return pa.StructArray.from_arrays(list(columns.values()), list(columns))
@@ -119,16 +127,38 @@ class JsonReader(ABC):
         all_rows = pa.arange(0, len(data))
         if len(data) < _FAST_RECORDS_MIN:
             return self._read_exactly(data, all_rows)
-        is_usual = are_usual(data, self._root)
+        has_valid_commas = pc.match_substring_regex(data, _VALID_COMMAS)
+        is_usual = pc.and_(are_usual(data, self._root), has_valid_commas)
         unusual_rows = all_rows.filter(pc.invert(is_usual))
         unusual_values = self._read_exactly(data, unusual_rows)
 
         usual_rows = all_rows.filter(is_usual)
-        usual_values = self._read_fast(data.filter(is_usual))
+        usual_records = data.filter(is_usual)
+        usual_values = self._read_fast(usual_records)
         if usual_values is None:
+            refused_rows = usual_rows.take(self._find_refused(usual_records))
+            self._read_exactly(data, refused_rows)  # raises if some are bad, before all others are read slowly
             usual_values = self._read_exactly(data, usual_rows)
         order = pc.inverse_permutation(pa.concat_arrays([unusual_rows, usual_rows]))
         return pa.concat_arrays([unusual_values, usual_values]).take(order)
+
+    def _find_refused(self, usual_records: pa.BinaryArray) -> pa.Array:
+        """Returns the indexes of the records at which pyarrow's reader stops, such as those with a repeated name."""
+        if len(usual_records) < _FAST_RECORDS_MIN:
+            return pa.array([], pa.int64())
+        lines, offsets = _as_lines(usual_records)
+        options = self._parse_options()
+        indexes = []
+        start = 0
+        while start < len(usual_records):
+            end = min(start + _SEARCHED_RECORDS_MAX, len(usual_records))
+            row = _first_refused_row(lines[offsets[start] : offsets[end]], options)
+            if row is None:
+                start = end
+            else:
+                indexes.append(start + row)
+                start += row + 1
+        return pa.array(indexes, pa.int64())
 
     def _read_exactly(self, data: pa.BinaryArray, row_numbers: pa.Array) -> pa.Array:
         """Reads some of the records with Python's parser."""
@@ -147,6 +177,31 @@ class JsonReader(ABC):
         if problems:
             raise BadRecordsError(problems)
         return self._from_rows(rows)
+
+
+def _as_lines(records: pa.BinaryArray) -> tuple[pa.Buffer, Sequence[int]]:
+    """Returns the joined records and their offsets. The last gets a newline too, or it would be read separately."""
+    return content_and_offsets(pc.binary_join_element_wise(records, b"\n", b""))
+
+
+def _read_lines(lines: pa.Buffer, options: pyarrow.json.ParseOptions) -> pa.Table:
+    as_one_block = pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1)
+    return pyarrow.json.read_json(pa.BufferReader(lines), as_one_block, options)
+
+
+def _as_array(column: pa.ChunkedArray) -> pa.Array:
+    """Joins the chunks. Arrow would also copy a single one."""
+    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+
+
+def _first_refused_row(lines: pa.Buffer, options: pyarrow.json.ParseOptions) -> int | None:
+    """Returns the row at which pyarrow's reader stops, or None if it names none."""
+    try:
+        _read_lines(lines, options)
+    except pa.ArrowException as error:
+        if ending := _REFUSED_ROW.search(str(error)):
+            return int(ending[1])
+    return None
 
 
 def are_usual(data: pa.BinaryArray, root: Part) -> pa.BooleanArray:

@@ -149,6 +149,16 @@ def test_a_bad_record_is_refused(node: Any, data: bytes) -> None:
     [
         (record(id="int", tags=array("string")), b"\x02\x02\x02a\0", [b"\x02\x02\x02", b"\x02\0\0", b"\xff" * 20, b""]),
         (CHAIN, b"\x02\x02\0", [b"\x02\x02", b"\x02", b"\x02\0\0", b"\x02\x04"]),
+        (
+            record(tags=array("string"), counts=MAP, note=["null", "string"]),
+            b"\x04\0\x04\xc3\xa9\0\0\x02\0",
+            [
+                b"\x04\x02\xc3\x02\xa9\0\0\0",
+                b"\0\x02\x02\xff\0\0\0",
+                b"\0\0\x02\x06\xed\xa0\x80",
+                b"\x02\x02\xff\0\0\x02\x02\xff",
+            ],
+        ),
     ],
 )
 def test_malformed_records_are_named_at_once_with_the_problems_that_they_have_alone(

@@ -126,7 +126,22 @@ def test_one_wide_record_leaves_room_for_the_fields_of_others(is_nested: bool) -
     assert record_of(reader.decode(encoded(wide))[0].as_py(), list(reader.type)) == wide
 
 
-@pytest.mark.parametrize("bad", [b"junk", b'{"n": "1"}', b'{"n": 1.5}', b'{"n": 1', b'{"m": 1}', b'{"s": "\xff"}'])
+@pytest.mark.parametrize(
+    "bad",
+    [
+        b"junk",
+        b'{"n": "1"}',
+        b'{"n": 1.5}',
+        b'{"n": 1',
+        b'{"m": 1}',
+        b'{"s": "\xff"}',
+        b'{"s": "\xed\xa0\x80"}',
+        b'{"n": 1, "n": 1}',
+        b'{"in": [{"x": 1,\n"x": 2}]}',
+        b'{"n": 1 "s": ""}',
+        b'{"n": 1,}',
+    ],
+)
 def test_only_the_bad_records_of_a_batch_reach_pythons_parser(bad: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     good = {"n": 1, "s": "é 🙂", "note": None, "tags": [], "in": [{"x": 0.25}]}
     reader = reader_for(good)
