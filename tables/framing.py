@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from ..schemas.protobuf.wire import read_indexes
 from ..schemas.wire_format import Part, SchemaId, header_name, unframe
+from .formats.binary import content_and_offsets
 from .formats.connect_json import START, head_of
 
 _MAGIC_BYTE: Final = b"\0"
@@ -124,9 +125,10 @@ def by_connect_schema(group: Group) -> Iterator[tuple[bytes | None, Group]]:
     candidates = pc.indices_nonzero(pc.match_substring_regex(group.data, START + r"\{"))
     by_head: dict[bytes, dict[int, bytes]] = defaultdict(dict)
     head = None
-    records = group.data.to_pylist() if len(candidates) else []
+    buffer, offsets = content_and_offsets(group.data)
+    content = memoryview(buffer)
     for index in candidates.to_pylist():
-        record = records[index]
+        record = content[offsets[index] : offsets[index + 1]].tobytes()  # one at a time, to stay in the cache
         if head is None or not record.startswith(head):
             head = head_of(record)
         if head and (rest := record[len(head) :].rstrip()).endswith(b"}"):

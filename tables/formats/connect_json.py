@@ -126,6 +126,8 @@ def _struct(fields: dict[str, _Place], path: str) -> _Place:
     arrow_type = pa.struct({name: place.type for name, place in fields.items()})
 
     def convert(values: pa.StructArray) -> pa.Array:
+        if values.null_count == len(values):  # as `before` is in most of Debezium's events
+            return pa.nulls(len(values), arrow_type)
         arrays = [place.convert(array) for place, array in zip(fields.values(), values.flatten(), strict=True)]
         return pa.StructArray.from_arrays(arrays, type=arrow_type, mask=values.is_null())
 

@@ -6,6 +6,7 @@ Sources: the package `org.apache.kafka.connect.data`, and "Data type mappings" o
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from functools import partial
@@ -29,6 +30,12 @@ _FINITE_TIMESTAMPS: Final = (-92 * 10**17, 92 * 10**17)
 _DAY_IN: Final = {"ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
 _ZONED: Final = pa.timestamp("us", "UTC")
 _VARIABLE_SCALE: Final = pa.struct({"scale": pa.int32(), "value": pa.binary()})
+
+# pyarrow takes longer to infer the type of a Python value than to compute a short column, so these have their types.
+_FIRST_NEGATIVE: Final = pa.scalar(b"\x80", pa.binary())
+_NEGATIVE_PADDING: Final = pa.scalar(b"\xff" * 16, pa.binary())
+_POSITIVE_PADDING: Final = pa.scalar(b"\0" * 16, pa.binary())
+_NO_SEPARATOR: Final = pa.scalar(b"", pa.binary())
 
 
 class LogicalType(NamedTuple):
@@ -84,9 +91,9 @@ def _counted(arrow_type: pa.DataType, finite: Callable[[pa.Array], pa.Array] = l
 
 def _without_infinity(counts: pa.Array, finite: tuple[int, int], first: pa.Scalar, last: pa.Scalar) -> pa.Array:
     """Replaces the infinities with the first and the last value that Iceberg and Python have."""
-    lowest, highest = finite
-    replaced = pc.if_else(pc.less(counts, lowest), first.cast(counts.type), counts)
-    return pc.if_else(pc.greater(counts, highest), last.cast(counts.type), replaced)
+    lowest, highest = pa.array(finite, counts.type)
+    replaced = pc.if_else(pc.less(counts, lowest), pa.scalar(first.value, counts.type), counts)
+    return pc.if_else(pc.greater(counts, highest), pa.scalar(last.value, counts.type), replaced)
 
 
 def _date() -> LogicalType:
@@ -104,12 +111,15 @@ def _timestamp(unit: str, timezone: str | None = None) -> LogicalType:
 def _time(unit: str) -> LogicalType:
     def before_midnight(counts: pa.Array) -> pa.Array:  # PostgreSQL has 24:00, and Arrow does not
         last = pa.scalar(_DAY_IN[unit] - 1, counts.type)
-        return pc.if_else(pc.equal(counts, _DAY_IN[unit]), last, counts)
+        midnight = pa.scalar(_DAY_IN[unit], counts.type)
+        return pc.if_else(pc.equal(counts, midnight), last, counts)
 
     return _counted(pa.time32(unit) if unit == "ms" else pa.time64(unit), before_midnight)
 
 
 def _from_zoned(texts: pa.Array) -> pa.Array:
+    with suppress(pa.ArrowInvalid):  # Arrow refuses nanoseconds and infinity
+        return texts.cast(_ZONED)
     texts = pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1")
     for word, instant in (("infinity", datetime.max), ("-infinity", datetime.min)):
         texts = pc.if_else(pc.equal(texts, word), instant.replace(tzinfo=UTC).isoformat(), texts)
@@ -148,9 +158,10 @@ def _decimal(parameters: Mapping[str, Any]) -> LogicalType | None:
 
 def _decimals_of(values: pa.BinaryArray, scale: int) -> pa.Array:
     """Converts signed big-endian numbers to Arrow's decimals, which are 16 bytes in little-endian order."""
-    require(not pc.greater(pc.binary_length(values), 16).true_count, "a decimal has too many digits")
-    sign_bytes = pc.if_else(pc.greater_equal(values, b"\x80"), b"\xff" * 16, b"\0" * 16)
-    extended = pc.binary_join_element_wise(pc.binary_reverse(values), sign_bytes, b"")
+    longest = pc.max(pc.binary_length(values)).as_py() or 0
+    require(longest <= 16, "a decimal has too many digits")
+    sign_bytes = pc.if_else(pc.greater_equal(values, _FIRST_NEGATIVE), _NEGATIVE_PADDING, _POSITIVE_PADDING)
+    extended = pc.binary_join_element_wise(pc.binary_reverse(values), sign_bytes, _NO_SEPARATOR)
     return pc.binary_slice(extended, 0, 16).cast(pa.binary(16)).view(pa.decimal128(_DIGITS_MAX, scale))
 
 

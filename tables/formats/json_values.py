@@ -190,6 +190,8 @@ def finished(array: pa.Array, part: Part, *, is_fast: bool) -> pa.Array:
         return pa.ListArray.from_arrays(array.offsets, items, type=part.type, mask=array.is_null())
     if is_fast and pa.types.is_floating(part.type) and pc.max(pc.abs(array)).as_py() >= 2**53:
         raise InvalidRecordError(f"{part.path} may have been rounded")
+    if array.type == part.type:
+        return array
     with suppress(pa.ArrowInvalid):
         return array.cast(part.type)
     return _parse_times(array, part)
