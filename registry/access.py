@@ -17,7 +17,7 @@ class Action(StrEnum):
     WRITE = "write"  # register a schema
     EVOLVE = "evolve"  # needed as well if that adds a version to a subject that has some
     DELETE = "delete"
-    CONFIGURE = "configure"  # set or remove a compatibility level or a mode
+    CONFIGURE = "configure"  # set or remove a compatibility level or a mode; add a version to a subject with rules
 
 
 class Access(Protocol):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import dropwhile
 from typing import Final, NamedTuple
 
 from ..schemas.schema import WELL_FORMED, Forms, SchemaType, placeholder_text
@@ -13,7 +14,7 @@ from .errors import Code, RegistryError
 from .lookups import LATEST, no_such_version, pin, resolve, version_of, versions_of
 from .records import Change, Item
 from .state import State
-from .subjects import check_name, split
+from .subjects import DEFAULT_CONTEXT, check_name, join, split
 from .version import Content, Json, Version, merge_metadata, rule_texts
 
 NUMBER_MAX: Final = 2**31 - 1
@@ -99,6 +100,23 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
     schema_id = _id_for(state, split(subject)[0], content)
     version = Version(subject, number, schema_id, content.guid(), content, False, now_ms)
     return _add(version, verdict.warnings, _superseded(state, version))
+
+
+def contract_of(state: State, subject: str) -> Version | None:
+    """Returns the version that a new one would replace as the latest, if it has rules.
+
+    A new subject hides those with its name in the contexts that `Call.search` tries later.
+    """
+    context, name = split(subject)
+    search_order = [DEFAULT_CONTEXT, *(other for other in state.contexts() if other != DEFAULT_CONTEXT)]
+    for searched in dropwhile(lambda other: other != context, search_order):
+        if versions := state.versions(join(searched, name)):
+            return versions[-1] if _has_rules(versions[-1]) else None
+    return None
+
+
+def _has_rules(version: Version) -> bool:
+    return bool(rule_texts(version.content.rule_set))
 
 
 def _superseded(state: State, version: Version) -> tuple[Item, ...]:
@@ -223,8 +241,13 @@ def _split_version(metadata: Json | None) -> tuple[Json | None, str | None]:
 def _find(state: State, answers: Answers, submission: Submission, versions: list[Version]) -> Version | None:
     """Returns the version that has the schema: a live one, with the very same metadata, the last one, in this order.
 
-    A text that was served is found without parsing it.
+    A text that was served is found without parsing it. After a contract has ended, versions without rules come first.
     """
+    live = [version for version in versions if not version.deleted]
+    if any(map(_has_rules, live)) and not _has_rules(live[-1]) and submission.content.rule_set is None:
+        without_rules = [version for version in live if not _has_rules(version)]
+        if found := _find(state, answers, submission, without_rules):
+            return found
     wanted = submission.content
     plain, number = _split_version(wanted.metadata)
     metadata = (plain, _configured(state, submission.subject, plain))

@@ -74,6 +74,7 @@ async def register(call: Call, name: str) -> Json:
     submission = (await _to_compare(call, subject))._replace(force=call.flag("force"))
     now_ms = time.time_ns() // 1_000_000
     may_evolve = await call.may(Action.EVOLVE, subject)
+    may_configure = await call.may(Action.CONFIGURE, subject)
     is_operator = await call.may(Action.CONFIGURE, None)
 
     def decide(state: State, answers: Answers) -> Decision:
@@ -82,6 +83,11 @@ async def register(call: Call, name: str) -> Json:
             return decision
         if subject in state.subjects and not may_evolve:
             raise call.denied(Action.EVOLVE, subject, f"You may not add a version to the subject '{subject}'.")
+        # Even a version that inherits the rules can defeat them, by dropping a tag or renaming a field.
+        # An import is left to the next check.
+        if not may_configure and not submission.id and (contract := registration.contract_of(state, subject)):
+            problem = f"'{contract.subject}' has rules, so a new version needs the right to configure the subject."
+            raise call.denied(Action.CONFIGURE, subject, problem)
         # Taking the highest id would leave none for others, and a context can never be removed.
         if not is_operator and (submission.id is not None or not state.has_context(split(subject)[0])):
             what = "create a context" if submission.id is None else "choose an id"

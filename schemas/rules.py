@@ -23,6 +23,9 @@ _WRITER_MODES: Final = ("WRITE", "WRITEREAD")
 _ENCRYPTING_TYPES: Final = ("ENCRYPT", "ENCRYPT_PAYLOAD")
 _LIST_CHARACTERS_MAX: Final = 300
 _WARNINGS_KEPT_MAX: Final = 1_000
+_WRITER_ADVICE: Final = (
+    "Write these records with Confluent's serializers and use.latest.version, so that the rules are applied"
+)
 
 
 def rules_in(document: Mapping[str, Any]) -> tuple[Rule, ...]:
@@ -58,7 +61,7 @@ def describe(rule: Rule) -> str:
     return printable(f"{rule.phase} rule {rule.name}: {', '.join(facts)}{expression}")
 
 
-def check_writable(subject: str, rules: Iterable[Rule]) -> None:
+def check_writable(subject: str, rules: Iterable[Rule], advice: str = _WRITER_ADVICE) -> None:
     """Checks that records can be written without applying a rule.
 
     A rule counts even if its `onFailure` lets a client go on, because it could then never succeed.
@@ -67,10 +70,7 @@ def check_writable(subject: str, rules: Iterable[Rule]) -> None:
     """
     required = [rule for rule in rules if rule.is_enabled and rule.phase != "migration" and rule.mode in _WRITER_MODES]
     if required:
-        raise InvalidSchemaError(
-            f"{subject} has rules that Klamm cannot apply: {_names(required)}. Write these records with Confluent's "
-            "serializers and use.latest.version, so that the rules are applied"
-        )
+        raise InvalidSchemaError(f"{subject} has rules that Klamm cannot apply: {_names(required)}. {advice}")
 
 
 def reader_warning(subject: str, rules: Iterable[Rule]) -> str:

@@ -132,7 +132,10 @@ def writable_schema(client: RegistryClient, schema_id: int, subject: str) -> Sch
     :raises InvalidSchemaError: a writer would have to apply a rule
     """
     schema = get_schema(client, schema_id, subject)
-    check_writable(subject, schema.rules)
+    if schema.rules:
+        check_latest_rules(client, subject)
+        advice = f"Use the latest version of {subject}, which has no rules for writers"
+        check_writable(f"schema {schema_id}", schema.rules, advice)
     return schema
 
 

@@ -23,6 +23,9 @@ class SchemaRegistry(Protocol):
     def writer(self, model: Model, part: Part, schema: SchemaSource | None) -> Callable[[str], Callable[[Any], bytes]]:
         """Returns a function that finds or registers the schema of a topic, and returns the encoder for it."""
 
+    def text_writer(self, model: Model, part: Part) -> Callable[[str], Callable[[Any], bytes]]:
+        """Returns a function that checks the rules of a topic's subject, and returns an encoder without a schema."""
+
     def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
         """Returns a conversion that reads each record with the schema that it names."""
 

@@ -20,8 +20,11 @@ def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, sch
     :raises TypeError: the type cannot be written without a loss
     """
     model.check_writable()
-    if registry is None or (isinstance(model, TextModel) and schema is None):
+    if registry is None:
         return Conversion(_Writer(model, part, lambda _topic: model.checked_encoder()).write)
+    if isinstance(model, TextModel) and schema is None:
+        writer = _Writer(model, part, registry.text_writer(model, part))
+        return Conversion(writer.write, writer.write_async)
     writer = _Writer(model, part, registry.writer(model, part, schema))
     return Conversion(writer.write, writer.write_async, caches_schema_ids=True)
 

@@ -113,6 +113,10 @@ class Registry:
             schema_of_model(model)  # refuses a type without a schema now, and not at the first record
         return partial(self._encoder, model, part, choice)
 
+    def text_writer(self, model: Model, part: Part) -> Callable[[str], Encode]:
+        """Implements `SchemaRegistry.text_writer` for the SDK."""
+        return partial(self._text_encoder, model, part)
+
     def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
         """Implements `SchemaRegistry.reader` for the SDK."""
         choice = _schema_choice(model, part, schema)
@@ -137,6 +141,16 @@ class Registry:
             encode = encoder(model, schema)
         prefix = frame(schema_id, b"")
         return lambda value: prefix + encode(value)
+
+    def _text_encoder(self, model: Model, part: Part, topic: str) -> Encode:
+        with self._requests() as client, _configuration_errors("Producer"):
+            try:
+                check_latest_rules(client, subject_of(topic, part))
+            except RegistryError as error:
+                # Other registries grant rights by subject, and a program needs none for a part without a schema.
+                if error.status != 403:
+                    raise
+        return model.checked_encoder()
 
     def _decoder(self, model: Model, choice: Schema | str | None, subject: str, schema_id: SchemaId) -> Decode:
         with self._requests() as client:

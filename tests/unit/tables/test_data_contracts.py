@@ -13,12 +13,14 @@ import pyarrow as pa
 import pytest
 from harness.klamm_command import run_klamm
 from harness.registry_api import RegistryApi, record
-from harness.serialization import raw_record, read, write
+from harness.serialization import canned_registry, raw_record, read, write
 from klamm import tables
 from klamm.cli.record_schemas import Decoding
 from klamm.cli.terminal.output import client_errors
 from klamm.client import KafkaConfigurationError
 from klamm.console.records.contents import Contents
+from klamm.proto.errors import SchemaRegistryUnavailableError
+from klamm.registry.access import Action
 from klamm.schemas import Registry, rules
 from klamm.schemas.export import Export, export_registry
 from klamm.schemas.importing import import_registry
@@ -149,6 +151,8 @@ WRITERS: dict[str, Callable[[], object]] = {
     "console": write_in_console,
     "produce": lambda: choose_schema(RegistryClient(SETTINGS), SUBJECT, None),
     "produce with an older id": lambda: choose_schema(RegistryClient(SETTINGS), SUBJECT, "1"),
+    "SDK with text": lambda: write("ann", value_type=str, registry=Registry(URL)),
+    "SDK with bytes": lambda: write(b"ann", value_type=bytes, registry=Registry(URL)),
     "SDK with a derived schema": lambda: write_typed(None),
     "SDK with the latest schema": lambda: write_typed("latest"),
     "SDK with an older schema": lambda: write_typed(V1),
@@ -166,7 +170,7 @@ def test_a_writer_refuses_the_subject_and_registers_nothing(api: RegistryApi, wr
 
 def test_an_older_version_with_rules_is_refused_too(api: RegistryApi) -> None:
     import_versions(api, ENCRYPTS, None)
-    with pytest.raises(InvalidSchemaError, match="hide"):
+    with pytest.raises(InvalidSchemaError, match=r"hide.*Use the latest version"):
         choose_schema(RegistryClient(SETTINGS), SUBJECT, "1")
 
 
@@ -174,6 +178,68 @@ def test_a_version_with_an_empty_rule_set_ends_the_contract(api: RegistryApi) ->
     import_versions(api, ENCRYPTS)
     api.register(SUBJECT, V1, ruleSet={})
     write_typed("latest")
+
+
+def test_the_imported_spelling_finds_the_version_that_ended_the_contract(api: RegistryApi) -> None:
+    spaced = V1.replace(",", ", ")
+    import_contract(api, SUBJECT, spaced)
+    schema_id, _ = api.register(SUBJECT, spaced, ruleSet={})
+    assert api(f"POST /subjects/{SUBJECT}", schema=spaced)["id"] == schema_id
+    assert api(f"POST /subjects/{SUBJECT}", schema=spaced, ruleSet=ENCRYPTS)["id"] == 1
+    write_typed(spaced)
+
+
+def import_contract(api: RegistryApi, subject: str, schema: str) -> None:
+    api(f"PUT /mode/{subject}", mode="IMPORT")
+    api.register(subject, schema, id=1, version=1, ruleSet=ENCRYPTS, metadata={"tags": {"Order.mail": ["PII"]}})
+    api(f"DELETE /mode/{subject}")
+
+
+class SubjectRights:
+    """Allows some actions on every subject, and all on the registry as a whole."""
+
+    def __init__(self) -> None:
+        self.actions = set(Action)
+
+    async def allowed(self, scope: Any, action: Action, subjects: Any) -> Any:
+        return [subject for subject in subjects if subject is None or action in self.actions]
+
+
+@pytest.mark.parametrize(
+    ("subject", "body"),
+    [
+        pytest.param(SUBJECT, {"schema": V1, "ruleSet": {}}, id="no rules"),
+        pytest.param(SUBJECT, {"schema": V1, "metadata": {}}, id="no tags"),
+        pytest.param(SUBJECT, {"schema": record(address=("string", ""))}, id="renamed field"),
+        pytest.param(f":.old:{SUBJECT}", {"schema": V1}, id="hides another context"),
+    ],
+)
+def test_changing_a_contract_needs_the_right_to_configure(subject: str, body: dict[str, Any]) -> None:
+    rights = SubjectRights()
+    with RegistryApi(access=rights) as api:
+        import_contract(api, subject, V1)
+        rights.actions.remove(Action.CONFIGURE)
+        assert api.register(subject, V1) == (1, 1)
+        assert api.send(f"POST /subjects/{SUBJECT}/versions", json=body).status_code == 403
+        rights.actions.add(Action.CONFIGURE)
+        api.register(SUBJECT, **body)
+
+
+def test_a_text_key_is_refused_if_its_subject_has_rules(api: RegistryApi) -> None:
+    import_contract(api, "orders-key", '"string"')
+    with pytest.raises(KafkaConfigurationError, match="orders-key has rules"):
+        write(b"", "ann", key_type=str, registry=Registry(URL))
+
+
+@pytest.mark.parametrize("status", [403, 404])
+def test_a_text_key_needs_neither_a_subject_nor_a_right_on_it(status: int) -> None:
+    with canned_registry(status, "{}") as url:
+        assert write(b"", "ann", key_type=str, registry=Registry(url)).key == b"ann"
+
+
+def test_an_outage_is_not_taken_for_a_subject_without_rules() -> None:
+    with canned_registry(503, "{}") as url, pytest.raises(SchemaRegistryUnavailableError):
+        write("ann", value_type=str, registry=Registry(url))
 
 
 def test_rules_for_readers_neither_stop_a_writer_nor_make_it_warn(api: RegistryApi, warnings: list[Any]) -> None:
