@@ -121,9 +121,15 @@ def _earlier_rows(facts: pa.Table) -> list[int | None]:
 
     earlier: list[int | None] = [None] * len(facts)
     for history in histories.values():
+        last_move = None
         for before, change in pairwise(history):
+            if before["has_new_key"] and before["lsn"] is not None:
+                last_move = before
             if not before["is_delete"]:
                 earlier[change["row"]] = before["row"]
+            elif last_move and change["lsn"] is not None and change["lsn"] <= last_move["lsn"]:
+                # After a crash, Debezium repeats events, also for a row that has got another key since.
+                earlier[change["row"]] = last_move["row"]
     for change in changes:
         if change["old_key"] is not None:
             earlier[change["row"]] = _last_under_old_key(change, histories.get(change["old_key"], []))

@@ -23,6 +23,7 @@ from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
 from ...proto.copies import earlier_topic_ids
 from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
+from ...proto.offset_gaps import OFFSET_GAPS
 from ...proto.refusals import REFUSED_RESOURCE
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
@@ -33,6 +34,7 @@ from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
 from .metrics import Progress
 from .pending import COMMIT_BYTES, Part, Pending
+from .restores import follow_restores, restore_properties
 from .rows import RowMaker, RowOptions, Rows
 from .table import TableSettings
 from .tables import SinkTables
@@ -200,7 +202,11 @@ class Sink(ConsumerRebalanceListener):
         self._row_maker.check_registry(self._table)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             starts = self._source.beginning_offsets(names)
-            self._table.commit(None, {}, {name.partition: offset for name, offset in starts.items()})
+            offsets = {name.partition: offset for name, offset in starts.items()}
+            self._table.commit(None, {}, offsets, restore_properties(self._gap_setting()))
+
+    def _gap_setting(self) -> str:
+        return self._source.topic_settings(self._topic).get(OFFSET_GAPS, "")
 
     def _open_tables(self) -> None:
         settings = TableSettings(
@@ -289,6 +295,7 @@ class Sink(ConsumerRebalanceListener):
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
         names = sorted(self._source.assignment())
         stored = self._table.offsets()
+        follow_restores(self._table, stored, self._gap_setting(), names)
         starts = self._source.beginning_offsets(names)
         ends = self._source.end_offsets(names)
         begun = {}

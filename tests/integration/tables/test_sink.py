@@ -7,6 +7,7 @@ import inspect
 import os
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -325,3 +326,36 @@ def test_mistakes_get_a_message(topic: Topic, tmp_path: Path, arguments: list[st
     topic.create()
     done = run_klamm("sink", *arguments, "--bootstrap-servers", topic.servers, folder=tmp_path, is_known=True)
     assert done.returncode and problem in done.stderr
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_added_before", [True, False])
+def test_a_partition_that_a_restore_has_lost_stops_the_sink(
+    topic: Topic, tmp_path: Path, is_added_before: bool
+) -> None:
+    def klamm(*arguments: str) -> None:
+        command = [Path(sys.executable).with_name("klamm"), *arguments]
+        subprocess.run(command, env=os.environ | {"KLAMM_BOOTSTRAP_SERVERS": topic.servers}, check=True)
+
+    def add_partition(*values: bytes) -> None:
+        klamm("topics", "alter", "orders", "--partitions", "3")
+        with Producer(bootstrap_servers=topic.servers) as producer:
+            for value in values:
+                producer.send("orders", value, partition=2)
+
+    topic.create()
+    topic.send({"n": 0})
+    klamm("backup", str(tmp_path / "backup"))
+    if is_added_before:
+        add_partition(b'{"n": 1}')
+    topic.sink()
+    topic.admin.delete_topics(["orders"])
+    klamm("restore", str(tmp_path / "backup"), "--topic", "orders")
+    topic.sink()
+    add_partition(b'{"n": 2}', b'{"n": 3}')
+
+    if is_added_before:
+        with pytest.raises(SinkError, match="orders-2"):
+            topic.sink()
+    else:
+        assert [topic.sink().records, topic.sink().records] == [2, 0]

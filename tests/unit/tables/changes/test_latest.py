@@ -33,8 +33,8 @@ def latest(
     return [tuple(row.values()) for row in rows.select(columns).to_pylist()]
 
 
-def event(operation: str, after: Any = None) -> dict[str, Any]:
-    return {"before": None, "after": after, "source": {"lsn": 1}, "op": operation}
+def event(operation: str, after: Any = None, lsn: int = 1) -> dict[str, Any]:
+    return {"before": None, "after": after, "source": {"lsn": lsn}, "op": operation}
 
 
 @pytest.mark.parametrize("form", ["schemas", "plain", "flattened"])
@@ -154,3 +154,16 @@ def test_a_placeholder_without_a_column_is_not_taken_for_a_value(is_flattened: b
     row = {"text": "short", "TEXT": PLACEHOLDER}
     with pytest.raises(InvalidRecordError, match="REPLICA IDENTITY FULL"):
         latest([Record(row if is_flattened else event("u", row), b"1")], "text")
+
+
+def test_events_that_are_repeated_after_a_change_of_key_lose_no_value() -> None:
+    new_key = [("__debezium.newkey", b'{"id":2}')]
+    old_key = [("__debezium.oldkey", b'{"id":1}')]
+    repeated = [
+        Record(event("u", {"id": 1, "text": PLACEHOLDER}, lsn=2), b'{"id":1}'),
+        Record(event("d", lsn=3), b'{"id":1}', headers=new_key),
+        Record(None, b'{"id":1}', headers=new_key),
+        Record(event("c", {"id": 2, "text": PLACEHOLDER}, lsn=3), b'{"id":2}', headers=old_key),
+    ]
+    first = Record(event("c", {"id": 1, "text": "long"}), b'{"id":1}')
+    assert latest([first, *repeated, *repeated], "id", "text") == [(2, "long")]
