@@ -31,6 +31,7 @@ _NUMBERED: Final[dict[str, type[IntEnum]]] = {
     "resource_type": ResourceType,
 }
 """The fields of an ACL that are plain numbers."""
+_NAMES: Final = {(field, member.value): member.name for field, members in _NUMBERED.items() for member in members}
 
 
 def log_changes(command: Command, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
@@ -95,5 +96,4 @@ def _plain(message: Any, field: Any, value: Any) -> object:
         return value
     if field.enum_type is not None and value in field.enum_type.values_by_number:
         return field.enum_type.values_by_number[value].name
-    known = _NUMBERED.get(field.name, ()) if _is_acl(message) else ()
-    return next((member.name for member in known if member == value), value)
+    return _NAMES.get((field.name, value), value) if _is_acl(message) else value

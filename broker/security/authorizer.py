@@ -121,7 +121,7 @@ class Authorizer:
             return True
         question = (client.principal, client.host, operation, resource_type)
         allowed = self._any.get(question)
-        if allowed is None:  # it takes a look at every entry
+        if allowed is None:  # it looks at all of the principal's entries
             allowed = self._any[question] = self._authorization.allows_any(rules, *question)
         return allowed
 

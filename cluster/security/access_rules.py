@@ -6,10 +6,10 @@ resource at all, the default decides. Super users are not looked at here (`autho
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Final
+from typing import Final, TypeVar
 
 from .acls import (
     ANYTHING,
@@ -24,6 +24,8 @@ from .acls import (
     normal_host,
 )
 
+K = TypeVar("K")
+
 _INCLUDED: Final = {
     Operation.DESCRIBE: frozenset(
         {Operation.DESCRIBE, Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER, Operation.ALL}
@@ -34,26 +36,30 @@ _INCLUDED: Final = {
 nothing.
 """
 
+_ByPrincipal = dict[str, list[AccessControlEntry]]
+
 
 class _Index:
-    """The entries of one resource type by name."""
+    """The entries of one resource type, by name and principal."""
 
-    __slots__ = ("lengths", "literal", "prefixed")
+    __slots__ = ("by_principal", "lengths", "literal", "prefixed")
 
-    def __init__(self) -> None:
-        self.literal: dict[str, list[AccessControlEntry]] = {}
-        self.prefixed: dict[str, list[AccessControlEntry]] = {}
-        self.lengths: tuple[int, ...] = ()  # of the prefixes, so that a look-up costs one step for each length
+    def __init__(self, entries: Sequence[AccessControlEntry]) -> None:
+        self.by_principal = _grouped(entries, lambda entry: entry.principal)
+        self.literal: dict[str, _ByPrincipal] = {}
+        self.prefixed: dict[str, _ByPrincipal] = {}
+        for entry in entries:
+            by_name = self.literal if entry.pattern_type is PatternType.LITERAL else self.prefixed
+            by_principal = by_name.setdefault(entry.name, {})
+            by_principal.setdefault(entry.principal, []).append(entry)
+        # A look-up costs one step for each length that a prefix has.
+        self.lengths = sorted({len(name) for name in self.prefixed})
 
-    def of(self, name: str) -> Iterator[AccessControlEntry]:
-        """Yields the entries that apply to a resource."""
-        yield from self.literal.get(name, ())
-        if name != ANYTHING:
-            yield from self.literal.get(ANYTHING, ())
-        for length in self.lengths:
-            if length > len(name):
-                break
-            yield from self.prefixed.get(name[:length], ())
+    def of(self, name: str) -> list[_ByPrincipal]:
+        """Returns the entries of each pattern that applies to a resource."""
+        patterns = [self.literal.get(name), self.literal.get(ANYTHING)]
+        patterns += [self.prefixed.get(name[:length]) for length in self.lengths if length <= len(name)]
+        return [pattern for pattern in patterns if pattern]
 
 
 class AccessRules:
@@ -73,22 +79,21 @@ class AccessRules:
         return f"AccessRules({list(map(str, self.entries))})"
 
     @cached_property
-    def _comparable(self) -> tuple[AccessControlEntry, ...]:
+    def _by_type(self) -> dict[ResourceType, _Index]:
         """The entries with their addresses in the form of `normal_host`. `entries` has them as they were written."""
-        return tuple(
+        comparable = (
             entry if entry.host == ANYTHING else replace(entry, host=normal_host(entry.host)) for entry in self.entries
         )
+        by_type = _grouped(comparable, lambda entry: entry.resource_type)
+        return {resource_type: _Index(entries) for resource_type, entries in by_type.items()}
 
     @cached_property
-    def _by_type(self) -> dict[ResourceType, _Index]:
-        indexes: dict[ResourceType, _Index] = {}
-        for entry in self._comparable:
-            index = indexes.setdefault(entry.resource_type, _Index())
-            by_name = index.literal if entry.pattern_type is PatternType.LITERAL else index.prefixed
-            by_name.setdefault(entry.name, []).append(entry)
-        for index in indexes.values():
-            index.lengths = tuple(sorted({len(name) for name in index.prefixed}))
-        return indexes
+    def _by_name(self) -> dict[str, list[AccessControlEntry]]:
+        return _grouped(self.entries, lambda entry: entry.name)
+
+    @cached_property
+    def _by_principal(self) -> _ByPrincipal:
+        return _grouped(self.entries, lambda entry: entry.principal)
 
     def allows(
         self,
@@ -109,26 +114,22 @@ class AccessRules:
         if index is None:
             return without_entries
         allowing = _INCLUDED.get(operation) or (operation, Operation.ALL)
-        allowed = has_entries = False
-        for entry in index.of(name):
-            has_entries = True
-            if not _is_for(entry, principal, host):
-                continue
+        patterns = index.of(name)
+        allowed = False
+        for entry in _entries_for(patterns, principal, host):
             if entry.permission is Permission.DENY:
                 if entry.operation in (operation, Operation.ALL):
                     return False
             elif entry.operation in allowing:
                 allowed = True
-        return allowed if has_entries else without_entries
+        return allowed if patterns else without_entries
 
     def denies(self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str) -> bool:
         """Returns True if an entry forbids this, which is more than that none allows it."""
         index = self._by_type.get(resource_type)
         return index is not None and any(
-            entry.permission is Permission.DENY
-            and entry.operation in (operation, Operation.ALL)
-            and _is_for(entry, principal, host)
-            for entry in index.of(name)
+            entry.permission is Permission.DENY and entry.operation in (operation, Operation.ALL)
+            for entry in _entries_for(index.of(name), principal, host)
         )
 
     def allows_any(
@@ -141,11 +142,7 @@ class AccessRules:
         allowing = _INCLUDED.get(operation) or (operation, Operation.ALL)
         denied = []
         allowed = []
-        for entry in self._comparable:
-            if entry.resource_type is not resource_type:
-                continue
-            if not _is_for(entry, principal, host):
-                continue
+        for entry in _entries_for([index.by_principal], principal, host):
             if entry.permission is Permission.DENY:
                 if entry.operation in (operation, Operation.ALL):
                     denied.append(entry)
@@ -157,13 +154,31 @@ class AccessRules:
 
     def matching(self, chosen: AccessControlFilter) -> Iterator[AccessControlEntry]:
         """Yields the entries that a filter means, in the order in which they were added."""
-        return (entry for entry in self.entries if chosen.matches(entry))
+        # Each of these holds all matches. A request can have thousands of filters, so only the shortest is searched.
+        candidates: list[Sequence[AccessControlEntry]] = [self.entries]
+        if chosen.principal is not None:
+            candidates.append(self._by_principal.get(chosen.principal, ()))
+        if chosen.name is not None and chosen.pattern_type is not PatternType.MATCH:
+            candidates.append(self._by_name.get(chosen.name, ()))
+        shortest = min(candidates, key=len)
+        return (entry for entry in shortest if chosen.matches(entry))
 
 
-def _is_for(entry: AccessControlEntry, principal: str, host: str) -> bool:
-    if entry.principal not in (principal, EVERYBODY):
-        return False
-    return entry.host in (ANYTHING, host) or ("/" in entry.host and is_in_network(host, entry.host))
+def _grouped(
+    entries: Iterable[AccessControlEntry], key: Callable[[AccessControlEntry], K]
+) -> dict[K, list[AccessControlEntry]]:
+    groups: dict[K, list[AccessControlEntry]] = {}
+    for entry in entries:
+        groups.setdefault(key(entry), []).append(entry)
+    return groups
+
+
+def _entries_for(patterns: Iterable[_ByPrincipal], principal: str, host: str) -> Iterator[AccessControlEntry]:
+    """Yields the entries that apply to this principal on this host."""
+    for by_principal in patterns:
+        for entry in (*by_principal.get(principal, ()), *by_principal.get(EVERYBODY, ())):
+            if entry.host in (ANYTHING, host) or ("/" in entry.host and is_in_network(host, entry.host)):
+                yield entry
 
 
 def _covers_all(denial: AccessControlEntry) -> bool:

@@ -208,3 +208,37 @@ def test_an_entry_for_a_network_is_for_each_of_its_hosts(network: str, host: str
     for rules, expected in ((allowing, is_inside), (denying, not is_inside)):
         assert rules.allows(*asked, "orders") is expected
         assert rules.allows_any(*asked, without_entries=False) is expected
+
+
+class CountedName(str):
+    """Counts how often any such name is compared or hashed."""
+
+    uses = 0
+
+    def __eq__(self, other: object) -> bool:
+        CountedName.uses += 1
+        return super().__eq__(other)
+
+    def __hash__(self) -> int:
+        CountedName.uses += 1
+        return super().__hash__()
+
+
+@pytest.mark.parametrize(
+    "ask",
+    [
+        lambda rules: may(rules, Operation.READ, principal="User:7"),
+        lambda rules: rules.allows_any("User:7", HOST, Operation.READ, ResourceType.TOPIC, without_entries=False),
+        lambda rules: list(rules.matching(AccessControlFilter(name="orders", principal="User:7"))),
+        lambda rules: list(rules.matching(AccessControlFilter(name="topic-7", principal="User:ann"))),
+    ],
+    ids=["allows", "allows_any", "filter_by_principal", "filter_by_name"],
+)
+def test_a_question_does_not_look_at_unrelated_entries(ask: Any) -> None:
+    for_one_topic = [entry(Operation.READ, principal=CountedName(f"User:{number}")) for number in range(100)]
+    for_one_user = [entry(Operation.READ, CountedName(f"topic-{number}")) for number in range(100)]
+    rules = AccessRules([*for_one_topic, *for_one_user])
+    ask(rules)  # builds the indexes
+    CountedName.uses = 0
+    assert ask(rules)
+    assert CountedName.uses < 10
