@@ -65,6 +65,8 @@ from .group_request import (
     TransactionOffsetCommitRequest,
 )
 from .group_settings import SettingsOfGroups
+from .join_queue import JoinQueue
+from .modern.membership import JOIN_EPOCH
 from .modern.succession import IsConnected
 from .modern.topics_view import ImageTopics
 from .offset_removal import OffsetRemoval
@@ -110,6 +112,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             on_fatal=on_fatal,
             too_long=ErrorCode.INVALID_GROUP_ID,
         )
+        self._joins = JoinQueue()
         self._config = config
         self._submit = submit
         self.settings: Final = SettingsOfGroups(config, lambda: self._image)
@@ -243,6 +246,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
             return ConsumerGroupHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
+        if request.member_epoch == JOIN_EPOCH:
+            await self._joins.wait(request.group_id)
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)

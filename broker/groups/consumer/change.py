@@ -42,6 +42,8 @@ from .state import ConsumerGroupState
 
 Resolve = Callable[[str], ConsumerGroupRegularExpressionValue]
 """Looks up the topics that an expression matches now."""
+_AskedFor = tuple[frozenset[str], str]
+"""The topic names and the expression that a member subscribes to."""
 
 
 class GroupChange:
@@ -148,10 +150,12 @@ class GroupChange:
 
     def subscribed_topics(self) -> frozenset[str]:
         """Returns the topics that any member subscribes to."""
-        return frozenset().union(*self._subscriptions())
+        return frozenset().union(*self._subscriptions().values())
 
-    def _subscriptions(self) -> set[frozenset[str]]:
-        return {self.subscription(member) for member in self.members.values()}
+    def _subscriptions(self) -> dict[_AskedFor, frozenset[str]]:
+        """Returns the topics of each distinct subscription. Most groups have only one."""
+        examples = {_asked_for(member): member for member in self.members.values()}
+        return {asked_for: self.subscription(member) for asked_for, member in examples.items()}
 
     def subscription(self, member: ConsumerGroupMember) -> frozenset[str]:
         """Returns the names in the subscription, even of missing topics, and those that its expression matches."""
@@ -192,16 +196,14 @@ class GroupChange:
 
     def retarget(self, assign: ServerAssignor) -> None:
         """Computes a new target assignment for the group's epoch."""
-        topic_ids_of: dict[frozenset[str], frozenset[TopicId]] = {
-            names: frozenset(self.topics[name].topic_id for name in names if name in self.topics)
-            for names in self._subscriptions()
+        topic_ids_of: dict[_AskedFor, frozenset[TopicId]] = {
+            asked_for: frozenset(self.topics[name].topic_id for name in names if name in self.topics)
+            for asked_for, names in self._subscriptions().items()
         }
         counts = {topic.topic_id: topic.partition_count for topic in self.topics.values()}
         assigned = assign(
             {
-                member_id: AssignorMember(
-                    topic_ids_of[self.subscription(member)], member.instance_id, self._target(member_id)
-                )
+                member_id: AssignorMember(topic_ids_of[_asked_for(member)], member.instance_id, self._target(member_id))
                 for member_id, member in self.members.items()
             },
             counts,
@@ -249,5 +251,5 @@ class GroupChange:
         self.records.append(record(key, value))  # type: ignore[arg-type]
 
 
-def _asked_for(member: ConsumerGroupMember) -> tuple[frozenset[str], str]:
+def _asked_for(member: ConsumerGroupMember) -> _AskedFor:
     return member.subscribed_topic_names, member.subscribed_topic_regex

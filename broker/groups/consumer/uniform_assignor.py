@@ -40,6 +40,18 @@ def assign_uniformly(
     return balance.assignments(last_targets)
 
 
+def _subscribers_by_topic(subscriptions: Mapping[str, frozenset[TopicId]]) -> dict[TopicId, list[str]]:
+    """Goes through each subscription once, however many members share it."""
+    members_by_subscription: dict[frozenset[TopicId], list[str]] = {}
+    for member_id, topic_ids in subscriptions.items():
+        members_by_subscription.setdefault(topic_ids, []).append(member_id)
+    subscribers: dict[TopicId, list[str]] = {}
+    for topic_ids, member_ids in members_by_subscription.items():
+        for topic_id in topic_ids:
+            subscribers.setdefault(topic_id, []).extend(member_ids)
+    return subscribers
+
+
 class _Balance:
     """An assignment in the making."""
 
@@ -53,28 +65,20 @@ class _Balance:
         self._counts = partition_counts
         self._owned: dict[str, dict[TopicId, set[int]]] = {}
         self._size: dict[str, int] = {}
-        self._subscribers: dict[TopicId, list[str]] = {topic_id: [] for topic_id in partition_counts}
-        taken: dict[TopicId, set[int]] = {topic_id: set() for topic_id in partition_counts}
+        self._subscribers = _subscribers_by_topic(subscriptions)
+        self._unassigned = {topic_id: set(range(partition_counts[topic_id])) for topic_id in self._subscribers}
         for member_id in self._members:
             owned: dict[TopicId, set[int]] = {}
-            for topic_id in subscriptions[member_id]:
-                self._subscribers[topic_id].append(member_id)
+            for topic_id, partitions in last_targets[member_id].items():
+                if topic_id not in subscriptions[member_id]:
+                    continue
                 # No partition should have had two owners, or not exist. If one did, it is assigned again.
-                kept = {
-                    partition
-                    for partition in last_targets[member_id].get(topic_id, ())
-                    if partition < partition_counts[topic_id] and partition not in taken[topic_id]
-                }
-                if kept:
-                    taken[topic_id] |= kept
+                free = self._unassigned[topic_id]
+                if kept := free.intersection(partitions):
+                    free -= kept
                     owned[topic_id] = kept
             self._owned[member_id] = owned
             self._size[member_id] = sum(map(len, owned.values()))
-        self._unassigned = {
-            topic_id: [partition for partition in range(count) if partition not in taken[topic_id]]
-            for topic_id, count in partition_counts.items()
-            if self._subscribers[topic_id]
-        }
         # Topics with the least choice come first, as in Apache Kafka.
         self._topics = sorted(
             self._unassigned,
@@ -94,15 +98,19 @@ class _Balance:
         fullest_first = sorted(self._members, key=lambda member_id: (-self._size[member_id], member_id))
         for position, member_id in enumerate(fullest_first):
             allowed = quota + (1 if position < extra else 0)
+            if self._size[member_id] <= allowed:
+                continue
             for topic_id in sorted(self._owned[member_id], reverse=True):
                 surplus = max(0, self._size[member_id] - allowed)
                 for partition in sorted(self._owned[member_id][topic_id], reverse=True)[:surplus]:
                     self._take(member_id, topic_id, partition)
-                    self._unassigned[topic_id].append(partition)
+                    self._unassigned[topic_id].add(partition)
 
     def assign_the_rest(self) -> None:
         """Gives each unassigned partition to the subscriber that has the fewest."""
         for topic_id in self._topics:
+            if not self._unassigned[topic_id]:
+                continue
             emptiest = [(self._size[member_id], member_id) for member_id in self._subscribers[topic_id]]
             heapq.heapify(emptiest)
             for partition in sorted(self._unassigned[topic_id]):

@@ -624,3 +624,20 @@ def test_others_have_their_turn_while_many_groups_are_described() -> None:
         assert [group.group_id for group in await asked] == names
 
     run(scenario)
+
+
+def test_members_that_join_together_do_not_block_other_groups() -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        answered = []
+
+        async def join(group_id: str, member_id: str) -> None:
+            request = consumer_heartbeat(group_id, member_id, 0, subscribed_topic_names=("t",))
+            result = await under_test.coordinator.consumer_group_heartbeat(request)
+            assert result.error is ErrorCode.NONE
+            answered.append(member_id)
+
+        crowd = [f"member-{number}" for number in range(20)]
+        await asyncio.gather(*(join("g", member_id) for member_id in crowd), join("small", "other"))
+        assert answered == [crowd[0], "other", *crowd[1:]]
+
+    run(scenario)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Mapping
+from uuid import UUID
 
 import pytest
 from harness.consumer_groups import topic_id
@@ -107,3 +108,19 @@ def test_a_large_group_is_assigned_quickly_and_evenly() -> None:
     names = {f"m{number}": {T, U} for number in range(1_000)}
     assigned = SERVER_ASSIGNORS["uniform"](members(names), {T: 1_500, U: 1_500})  # type: ignore[arg-type]
     assert set(sizes(assigned).values()) == {3}
+
+
+def test_the_uniform_assignor_does_not_visit_each_topic_for_each_member() -> None:
+    lookups = 0
+
+    class CountedId(UUID):
+        def __hash__(self) -> int:
+            nonlocal lookups
+            lookups += 1
+            return super().__hash__()
+
+    counts: dict[UUID, int] = {CountedId(int=number): 1 for number in range(100)}
+    member = AssignorMember(frozenset(counts))
+    group = {f"member-{number}": member for number in range(100)}
+    assert set(sizes(SERVER_ASSIGNORS["uniform"](group, counts)).values()) == {1}
+    assert lookups < len(group) * len(counts) / 2
