@@ -1,0 +1,349 @@
+"""The row for "Unusual sizes" in docs/operations/scaling.md: work that must grow linearly and not stop other clients.
+
+Long logs are made by repeating the batches in the file of a killed node, because producing them would take minutes.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import socket
+import struct
+import threading
+import time
+import uuid
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+from benchmarks import loads, usage, wire
+from benchmarks.row import Sample, Work
+from confluent_kafka import Producer
+from confluent_kafka.admin import NewTopic
+from harness.kafka_client import part
+from klamm.proto.access_control import Operation, PatternType, Permission, ResourceType
+from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
+from klamm.proto.errors import ErrorCode
+
+NODE: Final = 1
+GROUP: Final = "group"
+TIMEOUT: Final = timedelta(minutes=2)
+PING_SECONDS: Final = 0.02
+SETTINGS: Final = {"offsets.topic.num.partitions": "1", "log.cleaner.enable": "false"}
+AUTHORIZER: Final = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+}
+COMMITTED_PARTITIONS: Final = 100
+SUBSCRIBED_TOPICS: Final = 50
+SEGMENT_BATCHES: Final = 6_300_000
+"""This many batches with one record of 100 B fill a segment of 1 GiB."""
+_OFFSET_AND_LENGTH: Final = struct.Struct(">qi")
+
+
+def cliffs(work: Work) -> Iterator[Sample]:
+    """One node loads a million uncompacted commits, forms groups of 500 members, manages 10,000 ACLs, starts after
+    kill -9 with a full segment of one-record batches, and recompresses a million records. Each runs at a tenth of that
+    size first. Another client sends a request every 20 ms, and its longest wait is the stall."""
+    probes = (
+        (_commits, 1_000_000, SETTINGS),
+        (_groups, 500, SETTINGS),
+        (_acls, 10_000, AUTHORIZER),
+        (_unclean_start, SEGMENT_BATCHES, SETTINGS),
+        (_recompression, 1_000_000, SETTINGS),
+    )
+    for probe, full_size, settings in probes:
+        for size in (full_size // 10, full_size):
+            with closing(work.side.start_cluster(1, settings=settings)) as own:
+                yield from probe(own, work.times(size))
+
+
+def _commits(work: Work, count: int) -> list[Sample]:
+    """Each commit is a batch of its own, which is the most work for the coordinator that loads them."""
+    topic = work.topic(COMMITTED_PARTITIONS)
+    _wait_for_coordinator(work)
+    with _connect(work) as connection:
+        for number in range(COMMITTED_PARTITIONS):
+            _commit(connection, topic, number)
+    _kill_and_extend(work, "__consumer_offsets", count)
+    work.cluster.start_node(NODE)
+    loads.wait_until(lambda: _is_listening(work), what="the node")
+    samples: list[Sample] = []
+    with _measured(work, f"load {count:,} commits", samples):
+        (loaded,) = _wait_for_coordinator(work).topics
+    _expect(len(loaded.partitions), COMMITTED_PARTITIONS, "committed offsets")
+    return samples
+
+
+def _commit(connection: socket.socket, topic: str, partition: int) -> None:
+    fields = {"partition_index": partition, "committed_offset": 1, "committed_metadata": ""}
+    offset = part("offset_commit", 5, "OffsetCommitRequestPartition", **fields)
+    offsets = part("offset_commit", 5, "OffsetCommitRequestTopic", name=topic, partitions=(offset,))
+    response = wire.call(connection, "offset_commit", 5, group_id=GROUP, member_id="", topics=(offsets,))
+    _check(response.topics[0].partitions)
+
+
+def _groups(work: Work, size: int) -> list[Sample]:
+    """All members join at the same moment. They subscribe to 50 topics, which have a partition for each member."""
+    partitions = max(1, size // SUBSCRIBED_TOPICS)
+    topics = tuple(f"events-{number}" for number in range(SUBSCRIBED_TOPICS))
+    _create(work, [NewTopic(name, partitions, 1) for name in topics])
+    _wait_for_coordinator(work)
+    samples: list[Sample] = []
+    with ExitStack() as stack:
+        members = [stack.enter_context(_connect(work)) for _ in range(size)]
+        with _measured(work, f"{size:,} classic members", samples):
+            _form_classic_group(members, topics)
+        with _measured(work, f"{size:,} KIP-848 members", samples):
+            _form_consumer_group(members, partitions * len(topics), subscribed_topic_names=topics)
+        with _measured(work, f"{size:,} KIP-848 members with a pattern", samples):
+            _form_consumer_group(members, partitions * len(topics), subscribed_topic_regex="events-.*")
+    return samples
+
+
+def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
+    subscription = ConsumerProtocolSubscription(topics=topics).encode()
+    join = {
+        "group_id": GROUP,
+        "session_timeout": TIMEOUT,
+        "rebalance_timeout": TIMEOUT,
+        "protocol_type": "consumer",
+        "protocols": (part("join_group", 4, "JoinGroupRequestProtocol", name="range", metadata=subscription),),
+    }
+    named = _call_all(members, "join_group", 4, [{**join, "member_id": ""} for _ in members])
+    joins = [{**join, "member_id": response.member_id} for response in named]
+    joined = _call_all(members, "join_group", 4, joins)
+    _check(joined)
+    _expect(sum(len(response.members) for response in joined), len(members), "members")
+    syncs = [
+        {
+            "group_id": GROUP,
+            "generation_id": response.generation_id,
+            "member_id": response.member_id,
+            "assignments": tuple(
+                part("sync_group", 2, "SyncGroupRequestAssignment", member_id=member.member_id, assignment=b"a")
+                for member in response.members
+            ),
+        }
+        for response in joined
+    ]
+    _check(_call_all(members, "sync_group", 2, syncs))
+
+
+def _form_consumer_group(members: Sequence[socket.socket], partitions: int, **subscription: object) -> None:
+    """Sends heartbeats until the partitions are spread evenly. Then all members leave at once."""
+    api = "consumer_group_heartbeat"
+    group = uuid.uuid4().hex
+    states: list[dict[str, Any]] = [
+        {"group_id": group, "member_id": uuid.uuid4().hex, "member_epoch": 0, "topic_partitions": ()} for _ in members
+    ]
+    unchanged = {"subscribed_topic_names": None}
+    joining = {**unchanged, **subscription, "rebalance_timeout": TIMEOUT}
+
+    def heartbeats_show_balance() -> bool:
+        requests = [{**state, **(unchanged if state["member_epoch"] else joining)} for state in states]
+        responses = _call_all(members, api, 1, requests)
+        _check(responses)
+        for state, response in zip(states, responses, strict=True):
+            state["member_epoch"] = response.member_epoch
+            if response.assignment is not None:
+                state["topic_partitions"] = tuple(
+                    part(api, 1, "TopicPartitions", topic_id=topic.topic_id, partitions=topic.partitions)
+                    for topic in response.assignment.topic_partitions
+                )
+        counts = [sum(len(topic.partitions) for topic in state["topic_partitions"]) for state in states]
+        return sum(counts) == partitions and max(counts) - min(counts) <= 1
+
+    loads.wait_until(heartbeats_show_balance, what="an even assignment", poll_s=0.5)
+    _check(_call_all(members, api, 1, [{**state, **unchanged, "member_epoch": -1} for state in states]))
+
+
+def _acls(work: Work, count: int) -> list[Sample]:
+    """Each ACL has its own user. Half of them are for one topic each, and the others share a prefix."""
+    acls = [_acl(number) for number in range(count)]
+    tenth = acls[: max(1, count // 10)]
+    topics = tuple(part("metadata", 4, "MetadataRequestTopic", name=f"events-{number}") for number in range(len(tenth)))
+    everything = _filter_fields({**acls[0], "resource_name": None, "principal": None})
+    everything["pattern_type_filter"] = PatternType.ANY
+    samples: list[Sample] = []
+    with _connect(work) as connection:
+        with _measured(work, f"{count:,} ACLs, create", samples):
+            _create_acls(connection, acls)
+        with _measured(work, f"{count:,} ACLs, describe", samples):
+            described = wire.call(connection, "describe_acls", 1, **everything)
+        _expect(sum(len(resource.acls) for resource in described.resources), count, "ACLs")
+        with _measured(work, f"{count:,} ACLs, authorize {len(topics):,} topics", samples):
+            metadata = wire.call(connection, "metadata", 4, topics=topics, allow_auto_topic_creation=False)
+        denials = sum(topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED for topic in metadata.topics)
+        _expect(denials, len(topics), "denials")
+        with _measured(work, f"{count:,} ACLs, add one", samples):
+            _create_acls(connection, [_acl(count)])
+        filters = tuple(part("delete_acls", 1, "DeleteAclsFilter", **_filter_fields(acl)) for acl in tenth)
+        with _measured(work, f"{count:,} ACLs, delete {len(filters):,}", samples):
+            deleted = wire.call(connection, "delete_acls", 1, filters=filters)
+        _expect(sum(len(result.matching_acls) for result in deleted.filter_results), len(filters), "deleted ACLs")
+    return samples
+
+
+def _acl(number: int) -> dict[str, object]:
+    is_prefixed = number % 2 == 0
+    return {
+        "resource_type": ResourceType.TOPIC,
+        "resource_name": "events-" if is_prefixed else f"events-{number}",
+        "resource_pattern_type": PatternType.PREFIXED if is_prefixed else PatternType.LITERAL,
+        "principal": f"User:user-{number}",
+        "host": "*",
+        "operation": Operation.READ,
+        "permission_type": Permission.ALLOW,
+    }
+
+
+def _filter_fields(acl: Mapping[str, object]) -> dict[str, object]:
+    return {
+        "resource_type_filter": acl["resource_type"],
+        "resource_name_filter": acl["resource_name"],
+        "pattern_type_filter": acl["resource_pattern_type"],
+        "principal_filter": acl["principal"],
+        "host_filter": acl["host"],
+        "operation": acl["operation"],
+        "permission_type": acl["permission_type"],
+    }
+
+
+def _create_acls(connection: socket.socket, acls: Iterable[Mapping[str, object]]) -> None:
+    creations = tuple(part("create_acls", 1, "AclCreation", **acl) for acl in acls)
+    _check(wire.call(connection, "create_acls", 1, creations=creations).results)
+
+
+def _unclean_start(work: Work, batches: int) -> list[Sample]:
+    """There is no stall to measure, because a node serves no client before it has read its logs.
+
+    The repeated batches have no producer snapshots, so the node reads their headers twice, as after a power cut.
+    """
+    topic = work.topic(1)
+    wire.one_record_requests([(work.cluster.addresses[NODE], 0)], topic, 1, 1)
+    _kill_and_extend(work, topic, batches)
+    began = time.monotonic()
+    work.cluster.start_node(NODE)
+    loads.wait_until(lambda: _is_listening(work), what="the node")
+    loads.check_count(work.servers, topic, 1, batches)
+    name = f"start with {batches:,} batches"
+    return [
+        Sample(f"{name}: duration", time.monotonic() - began, "s"),
+        Sample(f"{name}: node", usage.processor_seconds(work.klamm.node_pids()), "CPU s"),
+    ]
+
+
+def _recompression(work: Work, count: int) -> list[Sample]:
+    """Small JSON records arrive in lz4 batches, and the topic stores them with gzip, which is the slowest codec."""
+    _create(work, [NewTopic("events", 1, 1, config={"compression.type": "gzip"})])
+    events = [json.dumps({"id": number, "page": "/cart", "trace": uuid.uuid4().hex}).encode() for number in range(5000)]
+    settings = {"compression.type": "lz4", "linger.ms": 50, "queue.buffering.max.messages": count}
+    producer = Producer({"bootstrap.servers": work.servers, **settings})
+    samples: list[Sample] = []
+    with _measured(work, f"recompress {count:,} records", samples):
+        for event in itertools.islice(itertools.cycle(events), count):
+            producer.produce("events", event)
+        producer.flush(loads.WAIT_SECONDS_MAX)
+    loads.check_count(work.servers, "events", 1, count)
+    return samples
+
+
+@contextmanager
+def _measured(work: Work, name: str, samples: list[Sample]) -> Iterator[None]:
+    """Adds the node's processor time during the block, and the longest wait of another client, to `samples`."""
+    pids = work.klamm.node_pids()
+    done = threading.Event()
+    with _connect(work) as connection, ThreadPoolExecutor(1) as thread:
+        stall = thread.submit(_longest_wait, connection, done)
+        before = usage.processor_seconds(pids)
+        try:
+            yield
+        finally:
+            done.set()
+        samples.append(Sample(f"{name}: node", usage.processor_seconds(pids) - before, "CPU s"))
+        samples.append(Sample(f"{name}: stall", 1000 * stall.result(), "ms"))
+
+
+def _longest_wait(connection: socket.socket, done: threading.Event) -> float:
+    ping = wire.frame("api_versions", 0)
+    longest = 0.0
+    while True:
+        began = time.monotonic()
+        connection.sendall(ping)
+        wire.read_frame(connection)
+        longest = max(longest, time.monotonic() - began)
+        if done.wait(PING_SECONDS):
+            return longest
+
+
+def _kill_and_extend(work: Work, topic: str, count: int) -> None:
+    """Kills the node, and repeats the one-record batches of the topic's only segment until there are `count`."""
+    (pid,) = work.klamm.node_pids()
+    open_files = {Path(file.path) for file in psutil.Process(pid).open_files()}
+    (segment,) = (path for path in open_files if path.match(f"{topic}-0/*.log"))
+    work.cluster.kill(NODE)
+    bodies = []
+    with segment.open("r+b") as file:
+        while prefix := file.read(_OFFSET_AND_LENGTH.size):
+            _, length = _OFFSET_AND_LENGTH.unpack(prefix)
+            bodies.append(file.read(length))
+        for offset, body in zip(range(len(bodies), count), itertools.cycle(bodies)):
+            file.write(_OFFSET_AND_LENGTH.pack(offset, len(body)) + body)  # the CRC does not cover the offset
+
+
+def _wait_for_coordinator(work: Work) -> Any:
+    """Returns the group's committed offsets as soon as its coordinator has loaded them."""
+    with _connect(work) as connection:
+
+        def fetch_offsets() -> Any:
+            return wire.call(connection, "offset_fetch", 3, group_id=GROUP, topics=None)
+
+        wire.call(connection, "find_coordinator", 2, key=GROUP, key_type=0)
+        loads.wait_until(lambda: not fetch_offsets().error_code, what="a group coordinator", poll_s=0.1)
+        return fetch_offsets()
+
+
+def _is_listening(work: Work) -> bool:
+    try:
+        with _connect(work) as connection:
+            wire.call(connection, "api_versions", 0)
+    except OSError:
+        return False
+    return True
+
+
+def _connect(work: Work) -> socket.socket:
+    return wire.connect(work.cluster.addresses[NODE])
+
+
+def _create(work: Work, topics: list[NewTopic]) -> None:
+    admin = loads.admin(work.servers)
+    for created in admin.create_topics(topics).values():
+        created.result()
+    usage.wait_until_quiet(work.klamm.node_pids())
+
+
+def _call_all(
+    connections: Sequence[socket.socket], api: str, version: int, requests: Iterable[Mapping[str, object]]
+) -> list[Any]:
+    """Sends one request on each connection at the same moment, and returns the responses."""
+    frames = [wire.frame(api, version, **fields) for fields in requests]
+    for connection, frame in zip(connections, frames, strict=True):
+        connection.sendall(frame)
+    return [wire.receive(connection, api, version) for connection in connections]
+
+
+def _check(results: Iterable[Any]) -> None:
+    for result in results:
+        if result.error_code:
+            raise loads.ClientError(f"a request was refused: {result}")
+
+
+def _expect(found: int, expected: int, what: str) -> None:
+    if found != expected:
+        raise loads.ClientError(f"there are {found:,} {what} instead of {expected:,}")
