@@ -256,10 +256,15 @@ class WireReader:
 
     def skip_tags(self) -> None:
         """Passes over tagged fields, which classic versions do not have."""
-        if self.flexible:
-            for _ in range(self.tag_count()):
-                self.uvarint()
-                self._skip(self.uvarint())
+        if not self.flexible:
+            return
+        position = self.position
+        if position < len(self.buffer) and self.buffer[position] == 0:  # nearly every structure has none
+            self.position = position + 1
+            return
+        for _ in range(self.tag_count()):
+            self.uvarint()
+            self._skip(self.uvarint())
 
 
 class WireWriter:

@@ -32,6 +32,7 @@ from ..replication.partition_request import (
     Fetch,
     FetchOutcome,
     ListOffsetOutcome,
+    OffsetQuery,
     PartitionProduce,
     ProduceOutcome,
 )
@@ -230,10 +231,8 @@ class ClientPartitions:
             return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
-        return with_refused(
-            self._replicas.reader.read(fetch.replace(partitions=readable, first=first), self.owner, self.requester),
-            refused,
-        )
+        allowed = fetch.replace(partitions=readable, first=first, caught_up=None)  # the places have changed
+        return with_refused(self._replicas.reader.read(allowed, self.owner, self.requester), refused)
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """Returns None if the outcomes of `read` can be sent at once.
@@ -258,17 +257,27 @@ class ClientPartitions:
         timestamp: int,
         current_leader_epoch: LeaderEpoch | None,
         read_committed: bool = False,
+    ) -> ListOffsetOutcome:
+        """Looks up one offset for a consumer; see `list_offsets`."""
+        query = OffsetQuery(topic_partition.partition, timestamp, current_leader_epoch)
+        outcomes = await self.list_offsets(topic_partition.topic, [query], read_committed)
+        return outcomes[0]
+
+    async def list_offsets(
+        self,
+        topic: str,
+        queries: Sequence[OffsetQuery],
+        read_committed: bool,
         *,
         committed_only: bool = True,
         leader_only: bool = True,
-    ) -> ListOffsetOutcome:
-        """Looks up an offset if the client has the right; see `ReplicaManager.list_offset`."""
-        if not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic_partition.topic):
-            return ListOffsetOutcome(_TOPIC, _TOPIC.message)
-        return await self._replicas.list_offset(
-            topic_partition,
-            timestamp,
-            current_leader_epoch,
+    ) -> list[ListOffsetOutcome]:
+        """Looks up offsets in one topic if the client has the right; see `ReplicaManager.list_offsets`."""
+        if queries and not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic):
+            return [ListOffsetOutcome(_TOPIC, _TOPIC.message)] * len(queries)
+        return await self._replicas.list_offsets(
+            topic,
+            queries,
             read_committed,
             committed_only=committed_only,
             leader_only=leader_only,

@@ -8,6 +8,7 @@ the process. Bytes after the message are ignored, as in Apache Kafka.
 from __future__ import annotations
 
 import dataclasses
+import struct
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -20,6 +21,19 @@ from ...proto.kafka_types import Buffer, ClientLimit, WireError, WireReader
 Read = Callable[[WireReader], Any]
 Assign = Callable[[object, Any], None]
 """Fills one slot of a dataclass. The `__init__` of a frozen one would take as long as all the decoding."""
+Fill = Callable[[WireReader, object], None]
+"""Reads one or more fields into an entity."""
+
+NUMBER_FORMATS: Final = {
+    "bool": "?",
+    "int8": "b",
+    "int16": "h",
+    "uint16": "H",
+    "int32": "i",
+    "int64": "q",
+    "float64": "d",
+}
+"""The types that the module `struct` reads and writes without a conversion."""
 
 _new: Final[Callable[[type], object]] = object.__new__
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -61,22 +75,20 @@ def decode(kind: type, buffer: Buffer, position: int = 0, client_limit: ClientLi
 @cache
 def _entity_reader(kind: type) -> Read:
     flexible: bool = kind.__flexible__  # type: ignore[attr-defined]
-    plain: list[tuple[Assign, Read]] = []
+    plain = [_run_reader(kind, run) for run in field_runs(kind, NUMBER_FORMATS)]
     tagged: dict[int, tuple[Assign, Read]] = {}
     defaults: list[tuple[Assign, Any]] = []
     for field in dataclasses.fields(kind):
         tag = field.metadata.get("tag")
-        assign: Assign = getattr(kind, field.name).__set__
-        if tag is None:
-            plain.append((assign, _field_reader(field)))
-        else:
+        if tag is not None:
+            assign: Assign = getattr(kind, field.name).__set__
             tagged[tag] = assign, _field_reader(field)
             defaults.append((assign, field.default))
 
     def read(reader: WireReader) -> Any:
         entity = _new(kind)
-        for assign, read_field in plain:
-            assign(entity, read_field(reader))
+        for fill in plain:
+            fill(reader, entity)
         if flexible and tagged:
             for assign, default in defaults:
                 assign(entity, default)
@@ -86,6 +98,48 @@ def _entity_reader(kind: type) -> Read:
         return entity
 
     return read
+
+
+def field_runs(kind: Any, formats: dict[str, str]) -> list[list[dataclasses.Field[Any]]]:
+    """Returns the fields without a tag. Adjacent numbers that have one of `formats` share a list; others are alone."""
+    runs: list[list[dataclasses.Field[Any]]] = []
+    follows_number = False
+    for field in dataclasses.fields(kind):
+        if "tag" in field.metadata:
+            continue
+        is_number = field.metadata.get("kafka_type") in formats and get_origin(field.type) is None
+        if is_number and follows_number:
+            runs[-1].append(field)
+        else:
+            runs.append([field])
+        follows_number = is_number
+    return runs
+
+
+def struct_of(run: list[dataclasses.Field[Any]], formats: dict[str, str]) -> struct.Struct:
+    """Returns the layout of adjacent numbers."""
+    return struct.Struct(">" + "".join([formats[field.metadata["kafka_type"]] for field in run]))
+
+
+def _run_reader(kind: type, run: list[dataclasses.Field[Any]]) -> Fill:
+    assigns: list[Assign] = [getattr(kind, field.name).__set__ for field in run]
+    if len(run) > 1:
+        return _numbers_reader(struct_of(run, NUMBER_FORMATS), assigns)
+    assign = assigns[0]
+    read = _field_reader(run[0])
+
+    def fill_field(reader: WireReader, entity: object) -> None:
+        assign(entity, read(reader))
+
+    return fill_field
+
+
+def _numbers_reader(layout: struct.Struct, assigns: list[Assign]) -> Fill:
+    def fill_numbers(reader: WireReader, entity: object) -> None:
+        for place, number in enumerate(reader.unpack(layout)):
+            assigns[place](entity, number)
+
+    return fill_numbers
 
 
 def _read_tags(reader: WireReader, tagged: dict[int, tuple[Assign, Read]], entity: object) -> None:
@@ -106,6 +160,8 @@ def _read_tags(reader: WireReader, tagged: dict[int, tuple[Assign, Read]], entit
 def _field_reader(field: dataclasses.Field[Any]) -> Read:
     kind, nullable = without_none(field.type)
     is_array = get_origin(kind) is tuple
+    if is_array and not nullable and field.metadata.get("kafka_type") == "int32":
+        return WireReader.int32_array
     if is_array:
         kind, _ = without_none(get_args(kind)[0])
     if dataclasses.is_dataclass(kind):

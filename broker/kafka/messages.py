@@ -6,19 +6,23 @@ versions that kio lacks are in `derived_schemas.py`.
 
 from __future__ import annotations
 
-import io
+import dataclasses
 from collections.abc import Callable
 from datetime import timedelta
 from functools import cache, partial
 from types import ModuleType
 from typing import Any, Final
 
-from .decoder import decode
+from .decoder import Assign, decode
 from .derived_schemas import DERIVED, derived_schema
+from .encoder import Encode, entity_encoder
 from .kio_import import import_kio
 
 NO_THROTTLE: Final = timedelta(0)
 """The throttle_time that handlers write. `throttling.py` replaces it if the client has exceeded a quota."""
+
+_NO_DEFAULT: Final[object] = dataclasses.MISSING
+_new: Final[Callable[[type], object]] = object.__new__
 
 
 @cache
@@ -58,30 +62,20 @@ def request_reader(name: str, version: int) -> Callable[..., tuple[Any, int]]:
 
 
 @cache
-def response_writer(name: str, version: int) -> Callable[[io.BytesIO, Any], None]:
-    """Returns a function that writes one response to a buffer."""
-    kind = getattr(response_schema(name, version), class_name(name, "Response"))
-    writer: Callable[[io.BytesIO, Any], None] = import_kio("kio.serial").entity_writer(kind)
-    return writer
+def response_writer(name: str, version: int) -> Encode:
+    """Returns the function that encodes one kind of response."""
+    return entity_encoder(getattr(response_schema(name, version), class_name(name, "Response")))
 
 
 def encoded(part: Any) -> bytes:
     """Encodes one part of a response. Long responses are written part by part, so that other requests need not wait."""
-    buffer = io.BytesIO()
-    kind = part.__class__
-    _part_writer(kind)(buffer, part)
-    return buffer.getvalue()
+    return entity_encoder(part.__class__)(part)
 
 
 @cache
-def _part_writer(kind: type) -> Callable[[io.BytesIO, Any], None]:
-    writer: Callable[[io.BytesIO, Any], None] = import_kio("kio.serial").entity_writer(kind)
-    return writer
-
-
-@cache
-def _fields(kind: type) -> frozenset[str]:
-    return frozenset(kind.__dataclass_fields__)  # type: ignore[attr-defined]
+def _slots(kind: Any) -> list[tuple[str, Assign, Any]]:
+    """Returns the name, the setter and the default of each field."""
+    return [(field.name, getattr(kind, field.name).__set__, field.default) for field in dataclasses.fields(kind)]
 
 
 def make(kind: type, /, **values: Any) -> Any:
@@ -90,8 +84,13 @@ def make(kind: type, /, **values: Any) -> Any:
     Handlers pass the same values for every version; those without a field in this one are ignored. None is written as
     null, so pass it only where the schema allows null.
     """
-    known = _fields(kind)
-    return kind(**{name: value for name, value in values.items() if name in known})
+    message = _new(kind)
+    for name, assign, default in _slots(kind):
+        value = values.get(name, default)
+        if value is _NO_DEFAULT:
+            raise TypeError(f"{kind.__name__} needs a value for {name}")
+        assign(message, value)
+    return message
 
 
 def get(message: Any, field: str, default: Any) -> Any:

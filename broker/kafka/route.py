@@ -6,7 +6,6 @@ Importing all handlers and all of kio's messages at startup would take a second 
 from __future__ import annotations
 
 import importlib
-import io
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -61,7 +60,7 @@ class Route:
     handle: Callable[..., Any]
     schema: Any = None  # kio's module of the response; None if the handler encodes it
     read: Callable[..., tuple[Any, int]] | None = None  # see `messages.request_reader`
-    write: Callable[[Any, Any], None] | None = None
+    write: Callable[[Any], bytes] | None = None
 
 
 @cache
@@ -131,9 +130,7 @@ def encoded_response(route: Route, response: Any) -> Parts:
     if type(response) is bytes:  # the handler has already encoded it
         return (response,)
     assert route.write is not None
-    body = io.BytesIO()
-    route.write(body, response)
-    return (body.getvalue(),)
+    return (route.write(response),)
 
 
 def _handler(name: str) -> Callable[..., Any]:

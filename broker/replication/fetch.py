@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from .partition import Partition
     from .partitions import Partitions
 
+_NO_ERROR: Final = ErrorCode.NONE  # Python 3.11 is slow to look up a member of an enum
 _DOWNLOAD_WAIT_MS_MIN: Final = 500
 """Even a fetch that does not wait for new records waits this long for old ones, as with remote.fetch.max.wait.ms."""
 
@@ -59,27 +60,27 @@ class Reader:
 
         Otherwise a future that is done when it is time to read again.
         """
-        size_bytes = sum([len(outcome.records) for outcome in outcomes])
+        size_bytes = 0
+        is_downloading = False
+        for outcome in outcomes:
+            if outcome.is_urgent:
+                return self._confirmation(fetch, outcomes)
+            size_bytes += len(outcome.records)
+            is_downloading = is_downloading or outcome.is_downloading
         wait_ms = fetch.max_wait_ms
         min_bytes = fetch.min_bytes
-        if not size_bytes and any(outcome.is_downloading for outcome in outcomes):
+        if not size_bytes and is_downloading:
             wait_ms = max(wait_ms, _DOWNLOAD_WAIT_MS_MIN)
             min_bytes = max(min_bytes, 1)
-        if (
-            size_bytes >= min_bytes
-            or wait_ms <= 0
-            or not outcomes
-            or any(outcome.is_urgent or outcome.stops_short for outcome in outcomes)
-        ):
-            return self._confirmation(fetch, outcomes)
+        if size_bytes >= min_bytes or wait_ms <= 0 or not outcomes:
+            return None
         if size_bytes:
+            if any(outcome.stops_short for outcome in outcomes):
+                return None
             self._not_sent(fetch, outcomes)
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         waiting = WaitingFetch(min_bytes - size_bytes, lambda _: None if future.done() else future.set_result(None))
-        for request in fetch.partitions:
-            partition = self._partitions.get(request.topic, request.partition)
-            if partition is not None:
-                waiting.wait_on(partition.stable_fetches if fetch.read_committed else partition.fetches)
+        self._wait_on_partitions(waiting, fetch, outcomes)
         self._timer.add(waiting, wait_ms)
         for outcome in outcomes:
             if outcome.lacks_memory:
@@ -92,6 +93,21 @@ class Reader:
 
         future.add_done_callback(end)
         return future
+
+    def _wait_on_partitions(self, waiting: WaitingFetch, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> None:
+        """Adds the fetch to the queue of each partition, and notes in which of them it has reached the end."""
+        for place, request in enumerate(fetch.partitions):
+            partition = self._partitions.get(request.topic, request.partition)
+            if partition is None:
+                continue
+            leader = partition.leader
+            if leader is None:
+                waiting.wait_on(partition.stable_fetches if fetch.read_committed else partition.fetches)
+                continue
+            waiting.wait_on(leader.stable_fetches if fetch.read_committed else leader.fetches)
+            outcome = outcomes[place]
+            if request.fetch_offset == outcome.high_watermark:
+                fetch.caught_up[place] = (partition, leader, outcome)
 
     def _not_sent(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> None:
         """Takes back what was counted for records that are read again later."""
@@ -111,10 +127,10 @@ class Reader:
 
     async def _confirm(self, fetch: Fetch, requests: Sequence[PartitionFetch]) -> None:
         leaders = []
-        for topic, _, number, *_ in requests:
-            partition = self._partitions.get(topic, number)
+        for request in requests:
+            partition = self._partitions.get(request.topic, request.partition)
             if partition is not None and partition.leader is not None:
-                leaders.append((topic, number, partition.leader))
+                leaders.append((request.topic, request.partition, partition.leader))
         confirmed = await asyncio.gather(*(self.is_confirmed(leader) for _, _, leader in leaders))
         fetch.confirmed.update(
             (topic, number, leader.leader_epoch)
@@ -130,6 +146,8 @@ class Reader:
     def read(self, fetch: Fetch, user: str = "", requester: Requester = BROKER) -> list[FetchOutcome]:
         """Reads what is available now: at least one batch, if there is any.
 
+        After a wait, partitions that had nothing new are read again only if they have changed.
+
         :param user: a large batch must fit this user's share of the responses
         :param requester: the client that pays for downloads from the bucket
         """
@@ -138,8 +156,12 @@ class Reader:
         outcomes = []
         partitions = fetch.partitions
         first = fetch.first
-        for request in (*partitions[first:], *partitions[:first]) if first else partitions:
-            outcome = self._read_one(fetch, request, left_bytes, nothing_yet, user, requester)
+        count = len(partitions)
+        for turn in range(first, first + count):
+            place = turn % count
+            outcome = _unchanged_outcome(fetch, place) if place in fetch.caught_up else None
+            if outcome is None:
+                outcome = self._read_one(fetch, partitions[place], left_bytes, nothing_yet, user, requester)
             outcomes.append(outcome)
             if outcome.records:
                 nothing_yet = False
@@ -149,10 +171,17 @@ class Reader:
     def _read_one(
         self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str, requester: Requester
     ) -> FetchOutcome:
-        readable = self._readable(fetch, request)
-        if isinstance(readable, ErrorCode):
-            return FetchOutcome(readable, readable.message)
-        partition, leader = readable
+        leading = self._partitions.leading(
+            request.topic, request.topic_id, request.partition, request.current_leader_epoch
+        )
+        leader: LeaderReplica | None = None
+        if isinstance(leading, tuple):
+            partition, leader = leading
+        else:
+            follower = self._follower(fetch, request, leading)
+            if isinstance(follower, ErrorCode):
+                return FetchOutcome(follower, follower.message)
+            partition = follower
         high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
         last_stable_offset = high_watermark
         if partition.log.producer_states.transactions.any:
@@ -171,9 +200,9 @@ class Reader:
                 f"offset {request.fetch_offset} is past the end of this follower",
             )
         diverging = _divergence(partition, request)
-        if isinstance(diverging, ErrorCode):
-            return _fetch_outcome(partition, high_watermark, last_stable_offset, diverging, diverging.message)
         if diverging is not None:
+            if isinstance(diverging, ErrorCode):
+                return _fetch_outcome(partition, high_watermark, last_stable_offset, diverging, diverging.message)
             return _fetch_outcome(partition, high_watermark, last_stable_offset, diverging_epoch=diverging)
         if (
             leader is not None
@@ -189,7 +218,8 @@ class Reader:
                 f"offset {request.fetch_offset} is past the end here, and nobody confirms that this broker leads still",
                 to_be_confirmed=True,
             )
-        if not partition.start_offset <= request.fetch_offset <= partition.log.log_end_offset:
+        start_offset = partition.start_offset
+        if not start_offset <= request.fetch_offset <= partition.log.log_end_offset:
             return _fetch_outcome(
                 partition,
                 high_watermark,
@@ -206,32 +236,28 @@ class Reader:
                 ErrorCode.OFFSET_NOT_AVAILABLE,
                 f"offset {request.fetch_offset} is not known to be committed",
             )
-        max_bytes = min(request.partition_max_bytes, left_bytes)
         end_offset = last_stable_offset if fetch.read_committed else high_watermark
-        if request.fetch_offset >= end_offset or (max_bytes <= 0 and not nothing_yet):
+        aborted: Sequence[AbortedTransaction] | None = () if fetch.read_committed else None
+        has_room = nothing_yet or (left_bytes > 0 and request.partition_max_bytes > 0)
+        if request.fetch_offset >= end_offset or not has_room:
             partition.traffic.fetches += 1
-            return _fetch_outcome(
-                partition, high_watermark, last_stable_offset, aborted_transactions=() if fetch.read_committed else None
-            )
-        aborted: Sequence[AbortedTransaction] | None = None
+            return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted)
         try:
             records, aborted = _records(
                 partition,
                 fetch,
                 request.fetch_offset,
                 requester,
-                max_bytes=max(max_bytes, 0),
+                max_bytes=max(min(request.partition_max_bytes, left_bytes), 0),
                 end_offset=end_offset,
                 min_one_batch=nothing_yet,
                 large_bytes_max=self._large_responses.free_for(user),
             )
         except Downloading:
-            aborted = () if fetch.read_committed else None
             outcome = _fetch_outcome(partition, high_watermark, last_stable_offset, aborted_transactions=aborted)
             return outcome.replace(is_downloading=True)
         except LargeBatchError:
             self._large_responses.make_room(user)
-            aborted = () if fetch.read_committed else None
             outcome = _fetch_outcome(partition, high_watermark, last_stable_offset, aborted_transactions=aborted)
             return outcome.replace(lacks_memory=True)
         except KafkaStorageError as error:
@@ -243,27 +269,28 @@ class Reader:
             return _fetch_outcome(partition, high_watermark, last_stable_offset, error.error_code, str(error))
         partition.traffic.fetches += 1
         partition.traffic.bytes_out += len(records)
-        return FetchOutcome(
-            ErrorCode.NONE,
-            "",
-            high_watermark,
-            last_stable_offset,
-            partition.start_offset,
-            records,
-            aborted_transactions=aborted,
-        )
+        return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted, records)
 
-    def _readable(self, fetch: Fetch, request: PartitionFetch) -> tuple[Partition, LeaderReplica | None] | ErrorCode:
-        """Finds the replica like `Partitions.leading`, but accepts a follower if the fetch allows it."""
-        leading = self._partitions.leading(
-            request.topic, request.topic_id, request.partition, request.current_leader_epoch
-        )
-        if leading is not ErrorCode.NOT_LEADER_OR_FOLLOWER or not fetch.from_any_replica:
-            return leading
+    def _follower(self, fetch: Fetch, request: PartitionFetch, error: ErrorCode) -> Partition | ErrorCode:
+        """Returns this broker's follower, if the fetch may read it after `Partitions.leading` has returned `error`."""
+        if error is not ErrorCode.NOT_LEADER_OR_FOLLOWER or not fetch.from_any_replica:
+            return error
         partition = self._partitions.get(request.topic, request.partition)
         if partition is None or partition.leader_epoch is None:
-            return leading
-        return (partition, None) if partition.failure is None else ErrorCode.KAFKA_STORAGE_ERROR
+            return error
+        return partition if partition.failure is None else ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def _unchanged_outcome(fetch: Fetch, place: int) -> FetchOutcome | None:
+    """Returns the outcome from before the wait for a partition in `fetch.caught_up`, or None if it is out of date."""
+    partition, leader, outcome = fetch.caught_up[place]
+    is_unchanged = (
+        partition.leader is leader
+        and partition.failure is None
+        and leader.state.high_watermark == outcome.high_watermark
+        and partition.start_offset == outcome.log_start_offset
+    )
+    return outcome if is_unchanged else None
 
 
 def _records(
@@ -366,9 +393,9 @@ def _fetch_outcome(
         high_watermark,
         last_stable_offset,
         partition.start_offset,
+        aborted_transactions,
         b"",
         diverging_epoch,
         preferred_read_replica,
         to_be_confirmed,
-        aborted_transactions,
     )

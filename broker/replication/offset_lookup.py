@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
-from ..bucket.downloading import Downloading, Requester
+from ..bucket.downloading import BROKER, Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.errors import LargeBatchError
 from .batches.batch_search import BatchSearch, UnsearchedBatch
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 _DOWNLOAD_WAIT_S_MAX: Final = 5.0
 """The later requests of the client's connection wait too. The download goes on, and serves its next attempt."""
 _STILL_DOWNLOADING: Final = "the bucket is slow, or downloads have used up this client's consumer_byte_rate; try again"
+_NO_SEARCH: Final = BatchSearch()
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
 
@@ -88,6 +89,20 @@ class OffsetLookup:
                     await batches.search_aside(batch)
             except KafkaError as error:  # the records of a batch cannot be decoded
                 return ListOffsetOutcome(error.error_code, str(error))
+
+
+def needs_search(timestamp: int) -> bool:
+    """Returns True if the look-up reads batches, and so may have to wait."""
+    return timestamp >= 0 or timestamp == MAX_TIMESTAMP
+
+
+def known_offset(
+    partition: Partition | ErrorCode, timestamp: int, committed_only: bool, read_committed: bool
+) -> ListOffsetOutcome:
+    """Answers like `OffsetLookup.list_offset`, for a timestamp that needs no search."""
+    if isinstance(partition, ErrorCode):
+        return ListOffsetOutcome(partition, partition.message)
+    return _list_offset(partition, timestamp, committed_only, read_committed, _NO_SEARCH, BROKER)
 
 
 def _list_offset(

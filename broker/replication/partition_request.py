@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import clock_doubt
@@ -20,6 +20,8 @@ from .batches.record_validation import DivisibleBatchError, InvalidRecordsError,
 
 if TYPE_CHECKING:
     from ..log.producers.open_transactions import AbortedTransaction
+    from .leader_replica import LeaderReplica
+    from .partition import Partition
 
 ACKS_ALL: Final = -1
 
@@ -93,16 +95,26 @@ def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
     return ProduceOutcome(error.error_code, message, record_errors=record_errors, is_divisible=is_divisible)
 
 
-class PartitionFetch(NamedTuple):
+class PartitionFetch(Value):
     """Asks for complete batches from `fetch_offset` on."""
 
-    topic: str
-    topic_id: TopicId | None
-    partition: int
-    current_leader_epoch: LeaderEpoch | None
-    fetch_offset: Offset
-    partition_max_bytes: int
-    last_fetched_epoch: LeaderEpoch | None = None  # set: report where the logs diverge (KIP-320)
+    def __init__(
+        self,
+        topic: str,
+        topic_id: TopicId | None,
+        partition: int,
+        current_leader_epoch: LeaderEpoch | None,
+        fetch_offset: Offset,
+        partition_max_bytes: int,
+        last_fetched_epoch: LeaderEpoch | None = None,
+    ) -> None:
+        self.topic: Final = topic
+        self.topic_id: Final = topic_id
+        self.partition: Final = partition
+        self.current_leader_epoch: Final = current_leader_epoch
+        self.fetch_offset: Final = fetch_offset
+        self.partition_max_bytes: Final = partition_max_bytes
+        self.last_fetched_epoch: Final = last_fetched_epoch  # set: report where the logs diverge (KIP-320)
 
 
 class Fetch(Value):
@@ -121,6 +133,7 @@ class Fetch(Value):
         first: int = 0,
         confirmed: set[tuple[str, int, LeaderEpoch]] | None = None,
         beside_aborted: list[str] | None = None,
+        caught_up: dict[int, tuple[Partition, LeaderReplica, FetchOutcome]] | None = None,
     ) -> None:
         self.partitions: Final = partitions
         self.max_wait_ms: Final = max_wait_ms
@@ -136,6 +149,8 @@ class Fetch(Value):
         self.confirmed: Final = set() if confirmed is None else confirmed
         # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
         self.beside_aborted: Final = [] if beside_aborted is None else beside_aborted
+        # The partitions without new records, by their places in `partitions`. Filled in when the fetch begins to wait.
+        self.caught_up: Final = {} if caught_up is None else caught_up
 
 
 def end_of(records: Buffer) -> int:
@@ -154,11 +169,11 @@ class FetchOutcome(Value):
         high_watermark: Offset | None = None,
         last_stable_offset: Offset | None = None,
         log_start_offset: Offset | None = None,
+        aborted_transactions: Sequence[AbortedTransaction] | None = None,
         records: Buffer = b"",
         diverging_epoch: tuple[LeaderEpoch, Offset] | None = None,
         preferred_read_replica: BrokerId | None = None,
         to_be_confirmed: bool = False,
-        aborted_transactions: Sequence[AbortedTransaction] | None = None,
         lacks_memory: bool = False,
         is_downloading: bool = False,
     ) -> None:
@@ -167,13 +182,13 @@ class FetchOutcome(Value):
         self.high_watermark: Final = high_watermark
         self.last_stable_offset: Final = last_stable_offset
         self.log_start_offset: Final = log_start_offset
+        # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
+        self.aborted_transactions: Final = aborted_transactions
         self.records: Final = records
         self.diverging_epoch: Final = diverging_epoch  # the largest epoch not above the reader's, and its end
         # Set: nothing was read, because this replica is nearer (KIP-392).
         self.preferred_read_replica: Final = preferred_read_replica
         self.to_be_confirmed: Final = to_be_confirmed  # the offset is out of range if this broker still leads
-        # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
-        self.aborted_transactions: Final = aborted_transactions
         self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
         self.is_downloading: Final = is_downloading  # the records are on their way from the bucket
 
@@ -195,15 +210,36 @@ class FetchOutcome(Value):
         return end_of(self.records) < end_offset
 
 
-@dataclass(frozen=True, slots=True)
-class ListOffsetOutcome:
+class OffsetQuery(Value):
+    """Asks one partition of a topic for the offset of a time, or of one of the special timestamps."""
+
+    def __init__(
+        self,
+        partition: int,
+        timestamp: int,
+        current_leader_epoch: LeaderEpoch | None,
+    ) -> None:
+        self.partition: Final = partition
+        self.timestamp: Final = timestamp
+        self.current_leader_epoch: Final = current_leader_epoch  # None: not checked
+
+
+class ListOffsetOutcome(Value):
     """`offset` is None if there is no record at or after the requested timestamp."""
 
-    error: ErrorCode
-    message: str = ""
-    timestamp: int | None = None
-    offset: Offset | None = None
-    leader_epoch: LeaderEpoch | None = None
+    def __init__(
+        self,
+        error: ErrorCode,
+        message: str = "",
+        timestamp: int | None = None,
+        offset: Offset | None = None,
+        leader_epoch: LeaderEpoch | None = None,
+    ) -> None:
+        self.error: Final = error
+        self.message: Final = message
+        self.timestamp: Final = timestamp
+        self.offset: Final = offset
+        self.leader_epoch: Final = leader_epoch
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,10 +10,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition
 from ..bucket.downloading import BROKER, Requester
@@ -21,9 +23,9 @@ from ..log.disks.log_dirs import LogDirs
 from ..log.producers.producer_state import ProducerEntry
 from .fetch import Reader
 from .large_responses import LargeResponses
-from .offset_lookup import OffsetLookup, epoch_end_offset
+from .offset_lookup import OffsetLookup, epoch_end_offset, known_offset, needs_search
 from .partition import Partition
-from .partition_request import EpochEndOffsetOutcome, ListOffsetOutcome
+from .partition_request import EpochEndOffsetOutcome, ListOffsetOutcome, OffsetQuery
 from .partitions import Partitions
 from .produce import Appender
 from .record_deletion import CommitStart, RecordDeletion, RecordDeletionOutcome, delete_records
@@ -128,23 +130,55 @@ class ReplicaManager:
         leader_only: bool = True,
         requester: Requester = BROKER,
     ) -> ListOffsetOutcome:
-        """Looks up an offset as `OffsetLookup.list_offset` describes.
+        """Looks up one offset; see `list_offsets`."""
+        [outcome] = await self.list_offsets(
+            topic_partition.topic,
+            [OffsetQuery(topic_partition.partition, timestamp, current_leader_epoch)],
+            read_committed,
+            committed_only=committed_only,
+            leader_only=leader_only,
+            requester=requester,
+        )
+        return outcome
+
+    async def list_offsets(
+        self,
+        topic: str,
+        queries: Sequence[OffsetQuery],
+        read_committed: bool,
+        *,
+        committed_only: bool,
+        leader_only: bool,
+        requester: Requester,
+    ) -> list[ListOffsetOutcome]:
+        """Looks up offsets in the partitions of one topic, as `OffsetLookup.list_offset` describes.
 
         Without `leader_only`, any replica answers from its own log.
         """
-        return await self._offset_lookup.list_offset(
-            lambda: self._replica(topic_partition, current_leader_epoch, leader_only),
-            timestamp,
-            committed_only=committed_only,
-            requester=requester,
-            read_committed=read_committed,
-        )
+        time_slice = TimeSlice()
+        outcomes: list[ListOffsetOutcome] = []
+        for query in queries:
+            if outcomes:
+                await time_slice.pause()
+            if needs_search(query.timestamp):
+                outcome = await self._offset_lookup.list_offset(
+                    partial(self._replica, topic, query.partition, query.current_leader_epoch, leader_only),
+                    query.timestamp,
+                    committed_only=committed_only,
+                    requester=requester,
+                    read_committed=read_committed,
+                )
+            else:
+                replica = self._replica(topic, query.partition, query.current_leader_epoch, leader_only)
+                outcome = known_offset(replica, query.timestamp, committed_only, read_committed)
+            outcomes.append(outcome)
+        return outcomes
 
     async def epoch_end_offset(
         self, topic_partition: TopicPartition, epoch: int, current_leader_epoch: LeaderEpoch | None
     ) -> EpochEndOffsetOutcome:
         """Returns the end offset of an epoch in the leader's log (KIP-320). See `offset_lookup.epoch_end_offset`."""
-        replica = self._replica(topic_partition, current_leader_epoch)
+        replica = self._replica(topic_partition.topic, topic_partition.partition, current_leader_epoch)
         if isinstance(replica, ErrorCode):
             return EpochEndOffsetOutcome(replica)
         outcome = epoch_end_offset(replica, epoch)
@@ -155,13 +189,13 @@ class ReplicaManager:
         return outcome
 
     def _replica(
-        self, topic_partition: TopicPartition, current_leader_epoch: LeaderEpoch | None, leader_only: bool = True
+        self, topic: str, number: int, current_leader_epoch: LeaderEpoch | None, leader_only: bool = True
     ) -> Partition | ErrorCode:
-        leading = self.partitions.leading(topic_partition.topic, None, topic_partition.partition, current_leader_epoch)
+        leading = self.partitions.leading(topic, None, number, current_leader_epoch)
         if isinstance(leading, tuple):
             return leading[0]
         if not leader_only and leading is ErrorCode.NOT_LEADER_OR_FOLLOWER:
-            return self.partitions.get(*topic_partition) or leading
+            return self.partitions.get(topic, number) or leading
         return leading
 
     def active_producers(self, topic_partition: TopicPartition) -> list[tuple[int, ProducerEntry]] | ErrorCode:

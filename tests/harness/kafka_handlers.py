@@ -181,6 +181,7 @@ def over_the_wire(message: Any, kind: type | None = None) -> Any:
         buffer = io.BytesIO()
         entity_writer(type(message))(buffer, message)
         data = buffer.getvalue()
+        assert kind is None or messages.encoded(message) == data
     assert kind is None or isinstance(message, (bytes, kind))
     decoded, size = read_message(kind or type(message), data)
     assert size == len(data)

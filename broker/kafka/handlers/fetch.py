@@ -13,14 +13,15 @@ The list of aborted transactions is null under read_uncommitted: to some clients
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Final
 
 from ....proto.errors import ErrorCode
-from ....proto.identifiers import LeaderEpoch, Offset
+from ....proto.identifiers import LeaderEpoch, TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter, tagged
 from ...access.partitions import NOT_READABLE, limit_wait, with_refused
-from ...log.producers.open_transactions import AbortedTransaction
 from ...replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..context import RequestContext
 from ..route import Deferred, Parts
@@ -31,6 +32,8 @@ from .shared.leader_hints import HINTED_ERRORS, LeaderHints
 ANY_REPLICA: Final = 11
 _UNKNOWN_ID: Final = FetchOutcome(ErrorCode.UNKNOWN_TOPIC_ID)
 _NONE: Final = -1
+_OLDEST_HEAD: Final = struct.Struct(">ihqq")  # partition, error, high watermark, last stable offset
+_HEAD: Final = struct.Struct(">ihqqq")  # from version 5 on, also the log start offset
 
 
 def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | Deferred:
@@ -54,7 +57,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     fetch, unknown = fetch_of(session.partitions, request, context)
     partitions = context.partitions
     outcomes = partitions.read(fetch)
-    waiting = None if unknown or NOT_READABLE in outcomes else partitions.wait_for_records(fetch, outcomes)
+    waiting = None if unknown else partitions.wait_for_records(fetch, outcomes)
 
     def response(outcomes: Sequence[FetchOutcome]) -> Parts:
         throttle = context.throttle
@@ -92,21 +95,25 @@ def fetch_of(
     by_id = context.api_version >= TOPIC_IDS
     partitions: list[PartitionFetch] = []
     unknown: dict[int, FetchOutcome] = {}
+    topic_id: TopicId | None = None
+    topic: str | None = None
     for place, partition in enumerate(wanted):
-        topic: str | None = partition.topic
-        if by_id:
-            topic = None if partition.topic_id is None else topic_names.get(partition.topic_id)
-            if topic is None:
-                unknown[place] = _UNKNOWN_ID
-                continue
+        if not by_id:
+            topic = partition.topic
+        elif partition.topic_id is not topic_id:
+            topic_id = partition.topic_id
+            topic = None if topic_id is None else topic_names.get(topic_id)
+        if topic is None:
+            unknown[place] = _UNKNOWN_ID
+            continue
         partitions.append(
             PartitionFetch(
-                topic or "",
+                topic,
                 partition.topic_id,
                 partition.partition,
                 _epoch(partition.current_leader_epoch),
-                Offset(partition.fetch_offset),
-                max(0, partition.partition_max_bytes),
+                partition.fetch_offset,
+                partition.partition_max_bytes,
                 _epoch(partition.last_fetched_epoch),
             )
         )
@@ -152,7 +159,7 @@ def write_response(
     if version >= SESSIONS:
         result.int16(error)
         result.int32(session_id)
-    no_transactions = () if request.read_committed else None
+    nothing_new = _empty_content(version, request.read_committed)
     topics = _by_topic(answered)
     result.count(len(topics))
     for partitions in topics:
@@ -165,12 +172,14 @@ def write_response(
             result.string(first.topic)
         result.count(len(partitions))
         for partition, outcome in partitions:
+            result.raw(_partition_head(version, partition.partition, outcome))
+            if not outcome.records and not outcome.is_urgent:
+                result.raw(nothing_new)
+                continue
             hint = b""
             if hints is not None and name is not None and outcome.error in HINTED_ERRORS:
                 hint = hints.current_leader_tag(1, name, partition.partition)
-            _write_partition(
-                result, version, partition.partition, outcome, outcome.aborted_transactions or no_transactions, hint
-            )
+            _write_content(result, version, outcome, request.read_committed, hint)
         result.tags(NO_TAGS)
     result.tags(NO_TAGS if hints is None else hints.node_endpoints_tag(0))
     return result.parts()
@@ -181,30 +190,41 @@ def _by_topic(answered: Sequence[Answered]) -> list[list[Answered]]:
     last: FetchPartition | None = None
     for entry in answered:
         partition = entry[0]
-        if last is None or (partition.topic, partition.topic_id) != (last.topic, last.topic_id):
+        if (
+            last is None
+            or partition.topic != last.topic
+            # Equal ids are nearly always the same object, and a `UUID` is slow to compare.
+            or (partition.topic_id is not last.topic_id and partition.topic_id != last.topic_id)
+        ):
             topics.append([])
         topics[-1].append(entry)
         last = partition
     return topics
 
 
-def _write_partition(
-    result: WireWriter,
-    version: int,
-    number: int,
-    outcome: FetchOutcome,
-    aborted_transactions: Sequence[AbortedTransaction] | None,
-    hint: bytes,
-) -> None:
+def _partition_head(version: int, number: int, outcome: FetchOutcome) -> bytes:
     error = outcome.error
-    if error is ErrorCode.KAFKA_STORAGE_ERROR and version <= 5:
+    if version <= 5 and error is ErrorCode.KAFKA_STORAGE_ERROR:
         error = ErrorCode.NOT_LEADER_OR_FOLLOWER  # older clients do not know the new error; this one makes them retry
-    result.int32(number)
-    result.int16(error)
-    result.int64(_NONE if outcome.high_watermark is None else outcome.high_watermark)
-    result.int64(_NONE if outcome.last_stable_offset is None else outcome.last_stable_offset)
-    if version >= 5:
-        result.int64(_NONE if outcome.log_start_offset is None else outcome.log_start_offset)
+    high_watermark = _NONE if outcome.high_watermark is None else outcome.high_watermark
+    last_stable_offset = _NONE if outcome.last_stable_offset is None else outcome.last_stable_offset
+    if version < 5:
+        return _OLDEST_HEAD.pack(number, error, high_watermark, last_stable_offset)
+    log_start_offset = _NONE if outcome.log_start_offset is None else outcome.log_start_offset
+    return _HEAD.pack(number, error, high_watermark, last_stable_offset, log_start_offset)
+
+
+@cache
+def _empty_content(version: int, read_committed: bool) -> bytes:
+    """Returns what `_write_content` writes for every partition that has nothing to report."""
+    result = WireWriter(version >= FLEXIBLE)
+    _write_content(result, version, FetchOutcome(ErrorCode.NONE), read_committed, b"")
+    return result.getvalue()
+
+
+def _write_content(result: WireWriter, version: int, outcome: FetchOutcome, read_committed: bool, hint: bytes) -> None:
+    """Writes the fields that follow the head of a partition."""
+    aborted_transactions = outcome.aborted_transactions
     if aborted_transactions:
         result.count(len(aborted_transactions))
         for producer_id, first_offset in aborted_transactions:
@@ -212,7 +232,7 @@ def _write_partition(
             result.int64(first_offset)
             result.tags(NO_TAGS)
     else:
-        result.count(_NONE if aborted_transactions is None else 0)
+        result.count(0 if read_committed else _NONE)
     if version >= ANY_REPLICA:
         result.int32(_NONE if outcome.preferred_read_replica is None else outcome.preferred_read_replica)
     result.records(outcome.records)

@@ -17,14 +17,15 @@ Here they are the offset that version 1 finds, or the end if no record is that n
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
-from ....proto.identifiers import NONE_ID, TopicPartition
+from ....proto.identifiers import NONE_ID
+from ...access.partitions import with_refused
 from ...replication.partition_request import (
     EARLIEST_LOCAL_TIMESTAMP,
     EARLIEST_PENDING_UPLOAD_TIMESTAMP,
@@ -33,10 +34,14 @@ from ...replication.partition_request import (
     LATEST_TIMESTAMP,
     MAX_TIMESTAMP,
     ListOffsetOutcome,
+    OffsetQuery,
 )
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, get, make
 from .shared.fields import leader_epoch, number
+
+_Find = Callable[[list[OffsetQuery]], Awaitable[list[ListOffsetOutcome]]]
+"""Looks up offsets in one topic."""
 
 _CONSUMER: Final = -1
 _DEBUGGING_CONSUMER: Final = -2
@@ -55,68 +60,81 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Answers each partition separately. A partition that is named twice is refused."""
     schema = context.schema
     time_slice = TimeSlice()
-    times_named = Counter(
-        (topic.name, partition.partition_index) for topic in request.topics for partition in topic.partitions
-    )
+    version = context.api_version
+    times_named: defaultdict[str, Counter[int]] = defaultdict(Counter)
+    for topic in request.topics:
+        times_named[topic.name].update([partition.partition_index for partition in topic.partitions])
+        await time_slice.pause()
     topics = []
     for topic in request.topics:
+        find = partial(
+            context.partitions.list_offsets,
+            topic.name,
+            read_committed=get(request, "isolation_level", 0) == _READ_COMMITTED,
+            committed_only=request.replica_id == _CONSUMER,
+            leader_only=request.replica_id != _DEBUGGING_CONSUMER,
+        )
+        outcomes = await _outcomes(find, topic.partitions, times_named[topic.name], version)
         partitions = []
-        for partition in topic.partitions:
-            times = times_named[topic.name, partition.partition_index]
-            partitions.append(await _response(context, request, topic.name, partition, times))
+        for partition, outcome in zip(topic.partitions, outcomes, strict=True):
+            if version == 0:
+                partitions.append(await _old_style_response(schema, find, partition, outcome))
+            else:
+                partitions.append(_response(schema, version, partition, outcome))
             await time_slice.pause()
         topics.append(schema.ListOffsetsTopicResponse(name=topic.name, partitions=tuple(partitions)))
+        await time_slice.pause()
     return make(schema.ListOffsetsResponse, throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-async def _response(context: RequestContext, request: Any, topic: str, partition: Any, times_named: int) -> Any:
-    timestamp = partition.timestamp
-    find = partial(_find, context, request, topic, partition)
-    offsets: tuple[int, ...] = ()
-    if times_named > 1:
-        outcome = ListOffsetOutcome(ErrorCode.INVALID_REQUEST)
-    elif timestamp < 0 and context.api_version < _SINCE_VERSION.get(timestamp, context.api_version + 1):
-        outcome = ListOffsetOutcome(ErrorCode.UNSUPPORTED_VERSION)
-    elif context.api_version == 0:
-        outcome, offsets = await _old_style_offsets(find, timestamp, partition.max_num_offsets)
-    else:
-        outcome = await find(timestamp)
+async def _outcomes(find: _Find, partitions: Any, times_named: Counter[int], version: int) -> list[ListOffsetOutcome]:
+    """Returns an outcome for each partition of one topic."""
+    queries = []
+    refused = {}
+    for place, partition in enumerate(partitions):
+        timestamp = partition.timestamp
+        if version == 0:  # the end comes first, so that a record that arrives during the search is not skipped
+            timestamp = min(timestamp, LATEST_TIMESTAMP)
+        if times_named[partition.partition_index] > 1:
+            refused[place] = ListOffsetOutcome(ErrorCode.INVALID_REQUEST)
+        elif timestamp < 0 and version < _SINCE_VERSION.get(timestamp, version + 1):
+            refused[place] = ListOffsetOutcome(ErrorCode.UNSUPPORTED_VERSION)
+        else:
+            epoch = leader_epoch(get(partition, "current_leader_epoch", NONE_ID))
+            queries.append(OffsetQuery(partition.partition_index, timestamp, epoch))
+    outcomes = await find(queries)
+    return with_refused(outcomes, refused) if refused else outcomes
+
+
+def _response(
+    schema: Any, version: int, partition: Any, outcome: ListOffsetOutcome, offsets: tuple[int, ...] = ()
+) -> Any:
     error = outcome.error
-    if error is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < 5:
+    if version < 5 and error is ErrorCode.OFFSET_NOT_AVAILABLE:
         error = ErrorCode.LEADER_NOT_AVAILABLE
-    has_offset = error is ErrorCode.NONE
+    has_offset = not error and outcome.offset is not None
     return make(
-        context.schema.ListOffsetsPartitionResponse,
+        schema.ListOffsetsPartitionResponse,
         partition_index=partition.partition_index,
         error_code=error,
         old_style_offsets=offsets,
         timestamp=number(outcome.timestamp) if has_offset else NONE_ID,
-        offset=number(outcome.offset) if has_offset else NONE_ID,
-        leader_epoch=number(outcome.leader_epoch) if has_offset and outcome.offset is not None else NONE_ID,
+        offset=outcome.offset if has_offset else NONE_ID,
+        leader_epoch=number(outcome.leader_epoch) if has_offset else NONE_ID,
     )
 
 
-async def _find(context: RequestContext, request: Any, topic: str, partition: Any, timestamp: int) -> ListOffsetOutcome:
-    return await context.partitions.list_offset(
-        TopicPartition(topic, partition.partition_index),
-        timestamp,
-        leader_epoch(get(partition, "current_leader_epoch", NONE_ID)),
-        get(request, "isolation_level", 0) == _READ_COMMITTED,
-        committed_only=request.replica_id == _CONSUMER,
-        leader_only=request.replica_id != _DEBUGGING_CONSUMER,
-    )
-
-
-async def _old_style_offsets(
-    find: Callable[[int], Awaitable[ListOffsetOutcome]], timestamp: int, count_max: int
-) -> tuple[ListOffsetOutcome, tuple[int, ...]]:
-    """Returns an outcome with the error, and up to `count_max` offsets, for version 0."""
-    # The end comes first, so that a record that arrives during the search is not skipped.
-    outcome = await find(min(timestamp, LATEST_TIMESTAMP))
-    if timestamp >= 0 and not outcome.error:
-        by_time = await find(timestamp)
-        outcome = by_time if by_time.error or by_time.offset is not None else outcome
-    if outcome.error or outcome.offset is None or count_max < 1:
-        return outcome, ()
-    start = (await find(EARLIEST_TIMESTAMP)).offset if count_max > 1 else None
-    return outcome, (outcome.offset,) if start is None or start >= outcome.offset else (outcome.offset, start)
+async def _old_style_response(schema: Any, find: _Find, partition: Any, outcome: ListOffsetOutcome) -> Any:
+    """Answers version 0. If the client asks for a time, `outcome` has the end of the partition."""
+    if partition.timestamp >= 0 and not outcome.error:
+        [by_time] = await find([OffsetQuery(partition.partition_index, partition.timestamp, None)])
+        if by_time.error or by_time.offset is not None:
+            outcome = by_time
+    if outcome.error or outcome.offset is None or partition.max_num_offsets < 1:
+        return _response(schema, 0, partition, outcome)
+    offsets = [outcome.offset]
+    if partition.max_num_offsets > 1:
+        [start] = await find([OffsetQuery(partition.partition_index, EARLIEST_TIMESTAMP, None)])
+        if start.offset is not None and start.offset < outcome.offset:
+            offsets.append(start.offset)
+    return _response(schema, 0, partition, outcome, tuple(offsets))

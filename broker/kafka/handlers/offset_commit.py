@@ -78,6 +78,7 @@ async def _offsets(request: Any, names: list[str | None], context: RequestContex
     for topic, name in zip(request.topics, names, strict=True):
         if name is None:
             continue
+        topic_id = get(topic, "topic_id", None)
         for partition in topic.partitions:
             offsets.append(
                 OffsetToCommit(
@@ -86,7 +87,7 @@ async def _offsets(request: Any, names: list[str | None], context: RequestContex
                     offset=Offset(partition.committed_offset),
                     leader_epoch=leader_epoch(get(partition, "committed_leader_epoch", NONE_ID)),
                     metadata=partition.committed_metadata or "",
-                    topic_id=get(topic, "topic_id", None),
+                    topic_id=topic_id,
                     expire_timestamp_ms=expire_timestamp_ms,
                 )
             )

@@ -23,7 +23,7 @@ So a broker that is not the coordinator closes the connection, where other clien
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Final, NamedTuple
 
 from ....cluster.process.time_slice import TimeSlice
@@ -169,28 +169,20 @@ def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[
     """Yields the topics in the order of the request; none if the whole group has an error."""
     result, names = fetched
     if result.error is not ErrorCode.NONE:
-        return iter(())
-    kind = _kind(context, "Topic")
+        return
     if asked.topics is None:
-        return _all(kind, result.offsets, context)
+        for key, of_topic in groupby(result.offsets, key=lambda offset: (offset.topic, offset.topic_id)):
+            yield _topic(*key, of_topic, context)
+        return
     results = iter(result.offsets)
-    return (
-        make(
-            kind,
-            name=name,
-            topic_id=get(topic, "topic_id", None),
-            partitions=tuple(
-                _partition(
-                    CommittedOffset("", index, None, error=ErrorCode.UNKNOWN_TOPIC_ID)
-                    if name is None
-                    else _of_topic(next(results), get(topic, "topic_id", None)),
-                    context,
-                )
-                for index in topic.partition_indexes
-            ),
-        )
-        for topic, name in zip(asked.topics, names, strict=True)
-    )
+    for topic, name in zip(asked.topics, names, strict=True):
+        topic_id = get(topic, "topic_id", None)
+        indexes = topic.partition_indexes
+        if name is None:
+            offsets = [CommittedOffset("", index, None, error=ErrorCode.UNKNOWN_TOPIC_ID) for index in indexes]
+        else:
+            offsets = [_of_topic(committed, topic_id) for committed in islice(results, len(indexes))]
+        yield _topic(name, topic_id, offsets, context)
 
 
 def _of_topic(committed: CommittedOffset, topic_id: TopicId | None) -> CommittedOffset:
@@ -200,27 +192,22 @@ def _of_topic(committed: CommittedOffset, topic_id: TopicId | None) -> Committed
     return CommittedOffset(committed.topic, committed.partition, None)
 
 
-def _all(kind: Any, offsets: Iterable[CommittedOffset], context: RequestContext) -> Iterator[Any]:
-    return (
+def _topic(
+    name: str | None, topic_id: TopicId | None, offsets: Iterable[CommittedOffset], context: RequestContext
+) -> Any:
+    partition_kind = _kind(context, "Partition")
+    partitions = [
         make(
-            kind,
-            name=name,
-            topic_id=topic_id,
-            partitions=tuple(_partition(offset, context) for offset in of_topic),
+            partition_kind,
+            partition_index=committed.partition,
+            committed_offset=number(committed.offset),
+            committed_leader_epoch=number(committed.leader_epoch),
+            metadata=committed.metadata,
+            error_code=committed.error,
         )
-        for (name, topic_id), of_topic in groupby(offsets, key=lambda offset: (offset.topic, offset.topic_id))
-    )
-
-
-def _partition(committed: CommittedOffset, context: RequestContext) -> Any:
-    return make(
-        _kind(context, "Partition"),
-        partition_index=committed.partition,
-        committed_offset=number(committed.offset),
-        committed_leader_epoch=number(committed.leader_epoch),
-        metadata=committed.metadata,
-        error_code=committed.error,
-    )
+        for committed in offsets
+    ]
+    return make(_kind(context, "Topic"), name=name, topic_id=topic_id, partitions=tuple(partitions))
 
 
 def _kind(context: RequestContext, part: str) -> Any:

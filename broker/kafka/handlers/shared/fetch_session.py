@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import Final
-from uuid import UUID
 
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import MAX_TOPIC_NAME_LENGTH
@@ -36,13 +35,15 @@ SESSION_PARTITIONS_MAX: Final = ELEMENTS_MAX
 """A session with more partitions is closed. Each of its requests, however short, takes as long as one that names all
 partitions, and other requests must wait."""
 
-PartitionKey = tuple[str | UUID | None, int]
+PartitionKey = tuple[str | int, int]
+"""Has the topic's name, or its id as a number, because a `UUID` is slow to hash."""
 Answered = tuple[FetchPartition, FetchOutcome]
 
 
 def partition_key(partition: FetchPartition) -> PartitionKey:
     """Returns the key of a partition: by topic id if the request names topics by id, else by topic name."""
-    return partition.topic_id or partition.topic, partition.partition
+    topic_id = partition.topic_id
+    return partition.topic if topic_id is None else topic_id.int, partition.partition
 
 
 def next_epoch(epoch: int) -> int:
@@ -98,7 +99,7 @@ class FetchSession:
             else:
                 cached.wanted = wanted
         for topic, topic_id, number in request.forgotten:
-            self.partitions.pop((topic_id or topic, number), None)
+            self.partitions.pop((topic if topic_id is None else topic_id.int, number), None)
 
     def take(self, answered: Sequence[Answered]) -> list[Answered]:
         """Returns the partitions to include in the response.

@@ -1,12 +1,11 @@
 """Encodes the topics of Metadata responses and caches the bytes, so that requests for thousands of topics are cheap.
 
 A metadata image shares unchanged objects with the image before it. So the bytes of a topic stay valid as long as the
-topic is the same object and the same brokers are alive. kio's encoder would need 10 us or more for each partition.
+topic is the same object and the same brokers are alive. The general encoder would visit each partition every time.
 """
 
 from __future__ import annotations
 
-import io
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -190,9 +189,7 @@ class EncodedTopics:
 
     def response(self, result: Any, topics: Iterable[bytes]) -> bytes:
         """Encodes kio's `answer`, which has no topics, and inserts the encoded `topics`."""
-        buffer = io.BytesIO()
-        response_writer("metadata", self._version)(buffer, result)
-        empty = buffer.getvalue()
+        empty = response_writer("metadata", self._version)(result)
         # Only fields of a fixed size follow the topics: authorized operations, the error, and empty tagged fields.
         behind = (4 if 8 <= self._version <= 10 else 0) + (2 if self._version >= 13 else 0) + len(self._tail)
         split = len(empty) - behind

@@ -19,6 +19,7 @@ from kio.schema.errors import ErrorCode
 from klamm.broker.access.unsent_responses import UnsentResponses
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionProduce
+from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset
 from klamm.proto.records.batch import batches
 from klamm.proto.replication_pb2 import ReplicaPartitionData
@@ -257,6 +258,30 @@ def test_a_fetch_waits_for_enough_or_for_its_time(tmp_path: Path) -> None:
         _, response = await client.receive()
         assert partitions_of(response)[0].records == first + second
         assert not replica(broker).fetches.fetches
+
+    run(tmp_path, test)
+
+
+def test_after_a_wait_only_the_partitions_that_have_changed_are_read_again(tmp_path: Path) -> None:
+    async def test(broker: OneBroker, client: KafkaClient) -> None:
+        names = ("idle", "trimmed", "failed", "t")
+        for name in names:
+            await broker.create_topic(name, [1])
+            await fill(broker, name, 0, b"old")
+        replicas = {name: broker.replica_manager.partitions.get(name, 0) for name in names}
+        at_the_end = {name: {0: {"fetch_offset": 1}} for name in names}
+        client.send("fetch", NEWEST, **fetch_fields(broker, at_the_end, wait_ms=60_000))
+        await soon(lambda: replicas["t"].fetches.fetches)
+        replicas["trimmed"].leader.advance_log_start_to(Offset(1))
+        replicas["failed"].failure = KafkaStorageError("the disk is broken")
+        records = await fill(broker, "t", 0, b"new")
+        _, response = await client.receive()
+        idle, trimmed, failed, written = partitions_of(response)
+        assert idle.high_watermark == 1
+        assert replicas["idle"].traffic.fetches == 1
+        assert trimmed.log_start_offset == 1
+        assert failed.error_code is ErrorCode.kafka_storage_error
+        assert written.records == records
 
     run(tmp_path, test)
 

@@ -33,7 +33,7 @@ def outcome(
 ) -> FetchOutcome:
     if error:
         return FetchOutcome(error)
-    return FetchOutcome(error, "", Offset(high_watermark), Offset(high_watermark), Offset(start), records)
+    return FetchOutcome(error, "", Offset(high_watermark), Offset(high_watermark), Offset(start), records=records)
 
 
 class Client:
