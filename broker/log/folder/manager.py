@@ -15,7 +15,7 @@ import os
 import resource
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor, wait
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -577,8 +577,11 @@ class LogManager:
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             reported_ms = began_ms
-            for number, log in enumerate(_loaded(load, found_logs, executor, self.clock, is_clean=self.was_clean), 1):
-                self._add(log)
+            number = 0
+            for log in _loaded(load, found_logs, executor, self.clock, is_clean=self.was_clean):
+                if log is not None:
+                    self._add(log)
+                    number += 1
                 if self.clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
                     reported_ms = self.clock.monotonic_ms()
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found_logs))
@@ -767,14 +770,20 @@ def _loaded(
     clock: Clock,
     *,
     is_clean: bool,
-) -> Iterator[PartitionLog]:
-    """Loads the logs, in their order.
+) -> Iterator[PartitionLog | None]:
+    """Loads the logs, in their order. Yields None every few seconds while one is recovered, which can take minutes.
 
     Threads help to wait for a disk. Without that wait they only hand Python's lock to each other at every system call,
     which takes several times as long. So after a clean stop, they are used only while the files come from a slow disk.
     """
     if not is_clean:
-        yield from executor.map(load, found_logs)
+        try:
+            for recovery in [executor.submit(load, found_log) for found_log in found_logs]:
+                while wait([recovery], PROGRESS_MS / 1000).not_done:
+                    yield None
+                yield recovery.result()
+        finally:
+            executor.shutdown(cancel_futures=True)  # after a failure, the other logs are not needed
         return
     waits_for_disk = False
     for first in range(0, len(found_logs), _LOGS_AT_ONCE):

@@ -106,6 +106,26 @@ def test_a_start_that_takes_long_tells_how_far_it_is(place: Place) -> None:
     assert {count for _, count in progress} == {4}
 
 
+def test_a_start_reports_progress_while_it_recovers_one_long_log(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, _ = place
+    opened(place).create("t", TOPIC_ID, 0, CONFIG)
+    disk.crash()
+    monkeypatch.setattr(manager_module, "PROGRESS_MS", 0)
+    progress: list[tuple[int, int]] = []
+    has_reported = threading.Event()
+
+    def slowly(_: str) -> LogConfig:
+        has_reported.wait(5)
+        return CONFIG
+
+    def report(loaded: int, count: int) -> None:
+        progress.append((loaded, count))
+        has_reported.set()
+
+    opened(place, log_config_of=slowly, on_progress=report)
+    assert progress[0] == (0, 1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("blocks_per_log", "wait_ms", "in_threads"), [(0, 1_000, 0), (8, 0, 0), (8, 1_000, 70)])
 def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
