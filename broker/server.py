@@ -239,6 +239,7 @@ class BrokerServer:
             asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
             asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
             asyncio.create_task(components.metrics.copies.watch(), name="copy-watch"),
+            asyncio.create_task(components.metrics.compaction.watch(), name="compaction-watch"),
             asyncio.create_task(self._watch_connections(), name="connection-watch"),
             asyncio.create_task(
                 components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"

@@ -62,6 +62,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a copy has no copier, has stopped, or is far behind its source"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica must copy its log again, mostly because it has missed tombstones or markers"""
+    COMPACTION_BEHIND: _ProblemKind.ValueType  # 21
+    """a replica has waited long for its compaction, or the cleaner has given up on it"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
     """a replica's log ends below what it knows to be committed, and waits for a leader"""
     RECORDS_LOST: _ProblemKind.ValueType  # 25
@@ -147,6 +149,8 @@ COPY_BEHIND: ProblemKind.ValueType  # 19
 """a copy has no copier, has stopped, or is far behind its source"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica must copy its log again, mostly because it has missed tombstones or markers"""
+COMPACTION_BEHIND: ProblemKind.ValueType  # 21
+"""a replica has waited long for its compaction, or the cleaner has given up on it"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24
 """a replica's log ends below what it knows to be committed, and waits for a leader"""
 RECORDS_LOST: ProblemKind.ValueType  # 25

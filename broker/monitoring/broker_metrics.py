@@ -22,6 +22,7 @@ from ..replication.partitions import Partitions
 from ..security.authorizer import Authorizer
 from ..security.login_counts import LoginCounts
 from ..shares.partition_manager import SharePartitionManager
+from .compaction_watch import CompactionWatch
 from .copy_watch import CopyWatch
 from .group_metrics import group_families
 from .partition_metrics import partition_families, replica_families, traffic_families
@@ -79,6 +80,7 @@ class BrokerMetrics:
         self._security = security
         self.queues = QueueMetrics(groups, partitions.problems)
         self.copies = CopyWatch(groups, partitions, lifecycle.clock)
+        self.compaction = CompactionWatch(lambda: log_dirs.managers, partitions.problems)
         self.bucket_families: Callable[[], Iterable[Family]] = tuple
 
     def families(self) -> Iterator[Family]:
@@ -103,6 +105,7 @@ class BrokerMetrics:
         yield from self._disk()
         yield from self.bucket_families()
         yield from self.copies.families()
+        yield from self.compaction.families()
         yield from problem_families("broker", self._partitions.problems)
         yield counter(
             "klamm_repaired_bytes_total",

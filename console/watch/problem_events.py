@@ -161,6 +161,13 @@ _STORIES: Final = {
         "waiting",
         "{who} follows its leader again",
     ),
+    "compaction_behind": _Story(
+        "bad",
+        "compaction on {who} does not keep up",
+        "Replaced records stay on the disk until the cleaner gets to them, so the log keeps growing.",
+        "waiting",
+        "compaction on {who} has caught up",
+    ),
     "compaction_waits": _Story(
         "info",
         "compaction on {who} waits for another replica",

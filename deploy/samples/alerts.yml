@@ -75,12 +75,20 @@ groups:
           description: "Delete nothing. klamm status says why it waits and what to do."
 
       - alert: KafkaProblemLasts
-        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|copy_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|compaction_behind|copy_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has reported a problem for five minutes ({{ $labels.kind }})"
           description: "Damage is not repaired yet, a clock is wrong, or a leader cannot be reached. klamm status says what to do."
+
+      - alert: KafkaCompactionBehind
+        expr: klamm_broker_problems{kind="compaction_behind"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction on {{ $labels.instance }} does not keep up"
+          description: "Compacted topics grow, and take longer to read from the start. klamm status names the partitions."
 
       - alert: KafkaBucketBehind
         expr: klamm_broker_problems{kind=~"bucket_unavailable|uploads_behind|backup_behind"} > 0

@@ -31,7 +31,6 @@ from .batch import (
     RecordBatchHeader,
 )
 from .compression import lz4_library
-from .scan import scan_records
 
 if sys.version_info >= (3, 14):  # the codec then reads zstd with the standard library
     from compression.zstd import ZstdError
@@ -49,9 +48,6 @@ _PRODUCER_OFFSET: Final = 43
 
 RECORD_OVERHEAD_MAX: Final = 21
 """The most bytes that a record needs besides its key, value and headers and their lengths."""
-_HEADERS_READ_BYTES_MAX: Final = 1 << 20
-"""If the records of a batch are larger, they are scanned instead of decoded: a header of two bytes would become an
-object of seventy."""
 NO_HEADERS: Final[list[tuple[str, bytes | None]]] = []
 
 
@@ -176,36 +172,6 @@ def uncompressed_batch(batch: bytes, header: RecordBatchHeader, records: bytes) 
     """
     plain = _ATTRIBUTES.pack(header.attributes & ~COMPRESSION_MASK)
     return batch[:_CRC_START] + plain + batch[_CRC_START + 2 : HEADER_SIZE] + records
-
-
-def keys_of(batch: bytes, header: RecordBatchHeader, records: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
-    """Yields the offset delta, the key and whether it is a tombstone, for each record of a complete batch.
-
-    `records` are the batch's records, already decompressed.
-
-    :raises CorruptRecordError: here or while iterating, where the bytes are not what the header says.
-    """
-    if not header.record_count:
-        if records:
-            raise CorruptRecordError(f"{len(records)} bytes of records in a batch that says it has none")
-        return
-    if len(records) > _HEADERS_READ_BYTES_MAX:  # any client can send such records in a small compressed batch
-        for _, _, delta, key, is_tombstone in scan_records(records, header.record_count):
-            yield delta, key, is_tombstone
-        return
-    data = uncompressed_batch(batch, header, records) if header.compression else batch
-    done = 0
-    try:
-        for record in DefaultRecordBatch(data):
-            yield record.offset - header.base_offset, record.key, record.value is None
-            done += 1
-    except UnicodeDecodeError:
-        # The key of a header is not UTF-8. Other clients may write such keys, and headers do not matter here.
-        for index, (_, _, delta, key, is_tombstone) in enumerate(scan_records(records, header.record_count)):
-            if index >= done:
-                yield delta, key, is_tombstone
-    except _DECODE_ERRORS as error:
-        raise CorruptRecordError(f"cannot read the records of the batch: {error}") from error
 
 
 _DECODE_ERRORS: Final = (

@@ -1,7 +1,8 @@
 """Decodes the records of a batch, without an object for each. `scan.py` describes their layout. Pure.
 
 The compiled build reads both a consumer's records and Arrow's columns with it. Interpreted, it is several times slower
-than aiokafka's codec, so the pure build uses that. Both accept the same records.
+than aiokafka's codec, so the pure build's consumer uses that. Both accept the same records. Compaction uses the cursor
+in both builds, because it needs no values or headers, and must know where each record is.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ..errors import CorruptRecordError
+from ..kafka_types import uvarint
 from .batch import LOG_APPEND_TIME_FLAG, RecordBatchHeader
 
 if TYPE_CHECKING:
@@ -21,16 +23,24 @@ class RecordCursor:
     def __init__(self, header: RecordBatchHeader, data: bytes, start: int, end: int) -> None:
         """Creates a cursor at the first record. `data` has the uncompressed records from `start` to `end`."""
         self._data: Final = data
-        self.offset: i64 = 0
-        self.timestamp: i64 = 0
-        self.key: bytes | None = None
-        self.value: bytes | None = None
-        self.headers: list[tuple[str, bytes | None]] | None = None  # if it has any
-        self.headers_size = -1  # the bytes of all names and values; -1 without headers
         self._header: Final = header
+        self._base_offset: Final[i64] = header.base_offset
         self._left: i64 = header.record_count
         self._position: i64 = start
         self._end: i64 = end
+
+        # `advance_to_key` sets these.
+        self.record_start: i64 = start  # in `data`
+        self.record_end: i64 = start
+        self.offset: i64 = 0
+        self._timestamp_position: i64 = start
+        self.key: bytes | None = None
+
+        # Only `advance` sets these.
+        self.timestamp: i64 = 0
+        self.value: bytes | None = None
+        self.headers: list[tuple[str, bytes | None]] | None = None  # if it has any
+        self.headers_size = -1  # the bytes of all names and values; -1 without headers
 
     def advance(self) -> bool:
         """Moves to the next record. Returns False after the last one.
@@ -38,28 +48,98 @@ class RecordCursor:
         :raises CorruptRecordError: the bytes are not what the batch's header says
         :raises UnicodeDecodeError: the name of a header is not UTF-8
         """
-        if self._left <= 0:
-            if self._position != self._end:
-                raise CorruptRecordError(f"{self._end - self._position} bytes follow the last record")
+        if not self.advance_to_key():
             return False
         header = self._header
-        end = self._varint()
-        end += self._position
-        self._varint()  # the attributes, which are unused
-        self.timestamp = header.base_timestamp + self._varint()
+        self.timestamp = header.base_timestamp + self.timestamp_delta()
         if header.attributes & LOG_APPEND_TIME_FLAG:
             self.timestamp = header.max_timestamp
-        self.offset = header.base_offset + self._varint()
-        self.key = self._bytes()
         self.value = self._bytes()
         self.headers = None
         self.headers_size = -1
         if count := self._varint():
             self._read_headers(count)
-        if self._position != end:
+        if self._position != self.record_end:
             raise CorruptRecordError(f"the record at offset {self.offset} does not fit its length")
-        self._left -= 1
         return True
+
+    def advance_to_key(self) -> bool:
+        """Moves to the next record, and reads it only up to its key. Returns False after the last one.
+
+        :raises CorruptRecordError: the bytes are not what the batch's header says
+        """
+        position = self.record_start = self.record_end
+        if self._left <= 0:
+            if position != self._end:
+                raise CorruptRecordError(f"{self._end - position} bytes follow the last record")
+            return False
+        self._left -= 1
+        data = self._data
+        # The usual short numbers are decoded in line. In the pure build, a call for each would double the time.
+        try:
+            size: i64 = data[position]
+            if size < 0x80:
+                position += 1
+            elif (byte := data[position + 1]) < 0x80:
+                size += (byte - 1) * 0x80
+                position += 2
+            else:
+                size, position = self._unsigned_at(position)
+            record_end = self.record_end = position + (size >> 1)
+
+            # The attributes are unused, and the timestamp is decoded only if it is needed.
+            position = position + 1 if data[position] < 0x80 else self._unsigned_at(position)[1]
+            self._timestamp_position = position
+            position = position + 1 if data[position] < 0x80 else self._unsigned_at(position)[1]
+
+            offset_delta: i64 = data[position]
+            if offset_delta < 0x80:
+                position += 1
+            elif (byte := data[position + 1]) < 0x80:
+                offset_delta += (byte - 1) * 0x80
+                position += 2
+            else:
+                offset_delta, position = self._unsigned_at(position)
+            self.offset = self._base_offset + (_signed(offset_delta) if offset_delta & 1 else offset_delta >> 1)
+
+            key_size: i64 = data[position]
+            if key_size < 0x80:
+                position += 1
+            else:
+                key_size, position = self._unsigned_at(position)
+        except IndexError:
+            raise CorruptRecordError("the batch ends within a record") from None
+
+        if key_size & 1:
+            key_end = position
+            self.key = None
+        else:
+            key_end = position + (key_size >> 1)
+            self.key = data[position:key_end]
+        if size & 1 or key_end < position or key_end >= record_end or record_end > self._end:
+            raise CorruptRecordError(f"the record at offset {self.offset} does not fit its length")
+        self._position = key_end
+        return True
+
+    def timestamp_delta(self) -> i64:
+        """Returns the milliseconds from the batch's base timestamp to that of the record."""
+        byte: i64 = self._data[self._timestamp_position]
+        if not byte & 0x81:  # one byte, and not negative
+            return byte >> 1
+        return _signed(self._unsigned_at(self._timestamp_position)[0])
+
+    def with_timestamp_delta(self, delta: int) -> bytes:
+        """Returns the bytes of the record, encoded again with another timestamp delta."""
+        data = self._data
+        _, attributes = self._unsigned_at(self.record_start)
+        _, rest = self._unsigned_at(self._timestamp_position)
+        encoded_delta = uvarint((delta << 1) ^ (delta >> 63))
+        body = data[attributes : self._timestamp_position] + encoded_delta + data[rest : self.record_end]
+        return uvarint(len(body) << 1) + body
+
+    def is_tombstone(self) -> bool:
+        """Returns True if the record at which `advance_to_key` has stopped has no value."""
+        return self._data[self._position] & 1 == 1  # the lowest bit of a varint is its sign
 
     def _read_headers(self, count: i64) -> None:
         if count < 0:
@@ -84,13 +164,22 @@ class RecordCursor:
         return self._data[self._position - size : self._position]
 
     def _varint(self) -> i64:
+        unsigned, self._position = self._unsigned_at(self._position)
+        return _signed(unsigned)
+
+    def _unsigned_at(self, position: i64) -> tuple[i64, i64]:
+        """Returns a varint with its sign still in the lowest bit, and the position after it."""
         value: i64 = 0
         shift: i64 = 0
-        while self._position < self._end and shift < 64:
-            byte: i64 = self._data[self._position]
-            self._position += 1
-            value |= (byte & 0x7F) << shift
+        while position < self._end and shift < 64:
+            byte: i64 = self._data[position]
+            position += 1
             if byte < 0x80:
-                return (value >> 1 & 0x7FFF_FFFF_FFFF_FFFF) ^ -(value & 1)
+                return value | byte << shift, position
+            value |= (byte - 0x80) << shift
             shift += 7
         raise CorruptRecordError("a number in a record is incomplete or too long")
+
+
+def _signed(unsigned: i64) -> i64:
+    return (unsigned >> 1 & 0x7FFF_FFFF_FFFF_FFFF) ^ -(unsigned & 1)

@@ -1,7 +1,6 @@
 """Finds the position of each record in a batch, which the compiled codec does not report. Pure.
 
-Compaction copies the remaining records without decoding them, and reads only their keys. The layout of a record
-(varints are zigzag-encoded, as in Protobuf):
+The layout of a record (varints are zigzag-encoded, as in Protobuf):
 
     length varint | attributes 1, timestamp delta varlong, offset delta varint, key length varint, key,
     value length varint, value, header count varint, headers
@@ -109,14 +108,6 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
 def write_varint(value: int) -> bytes:
     """Encodes a number of up to 64 bits as a zigzag varint."""
     return uvarint((value << 1) ^ (value >> 63))
-
-
-def with_base_timestamp_moved(data: bytes, start: int, end: int, by_ms: int) -> bytes:
-    """Returns the record from `start` to `end`, encoded again for a batch whose base timestamp is `by_ms` later."""
-    _, body = read_varint(data, start)
-    timestamp_delta, after = read_varint(data, body + 1)
-    changed = data[body : body + 1] + write_varint(timestamp_delta - by_ms) + data[after:end]
-    return write_varint(len(changed)) + changed
 
 
 def with_offsets_in_order(data: bytes, count: int) -> bytes:

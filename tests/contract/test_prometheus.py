@@ -200,6 +200,7 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
         ('klamm_controller_problems{kind="clock_off"}', "1x10", "KafkaProblemLasts"),
         ('klamm_broker_problems{kind="uploads_behind"}', "1x10", "KafkaBucketBehind"),
         ('klamm_broker_problems{kind="copy_behind"}', "1x10", "KafkaStandbyBehind"),
+        ('klamm_broker_problems{kind="compaction_behind"}', "1x10", "KafkaCompactionBehind"),
         ('klamm_broker_problems{kind="bucket_damaged"}', "1x10", "KafkaBucketDamaged"),
         ('klamm_broker_recoveries_total{kind="repaired"}', "0x5 1x4", "KafkaDiskDamagesData"),
         ('klamm_broker_notices{kind="set_aside"}', "1x10", "KafkaRecordsSetAside"),

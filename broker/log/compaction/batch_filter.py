@@ -14,7 +14,7 @@ transactions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from ....proto.records.batch import (
@@ -24,13 +24,15 @@ from ....proto.records.batch import (
     RecordBatchHeader,
     signed_batch,
 )
-from ....proto.records.codec import compress, keys_of
+from ....proto.records.codec import compress
 from ....proto.records.compression import records_of
-from ....proto.records.scan import scan_records, timestamp_delta_at, with_base_timestamp_moved
+from ....proto.records.cursor import RecordCursor
 from .offset_map import OffsetMap
 
 _KEPT_FLAGS: Final = 0x38  # timestamp type, transactional, control
 _INT64_MAX: Final = 2**63 - 1
+_STEP_BYTES: Final = 64 << 10
+"""Compiled code keeps the interpreter lock, and one batch can have millions of records. So it pauses between steps."""
 
 
 class CleaningRules(NamedTuple):
@@ -41,6 +43,7 @@ class CleaningRules(NamedTuple):
     delete_retention_ms: int
     producer_batches: frozenset[int]  # last offsets of batches that the producer state needs
     marker_epochs: Mapping[int, int]  # the epochs of producers of which it only needs the last marker
+    pause: Callable[[], None]  # lets other threads run
     is_time_confirmed: bool = True  # False: `now_ms` is in doubt, so no delete horizon is set, and none has passed
     removable_below: int = _INT64_MAX  # all replicas are compacted up to here
     expired_below: int = 0  # a test has aged the batches below this offset past their delete horizon
@@ -57,6 +60,37 @@ class Cleaned(NamedTuple):
     is_withheld: bool = False  # one whose time is over stays for other replicas
 
 
+class _Choice:
+    """The records of a batch that stay."""
+
+    def __init__(self) -> None:
+        self.records = b""  # uncompressed
+        self.count = 0
+        self.newest_timestamp = -1
+        self.invalid_count = 0  # dropped because they had no key
+        self.has_tombstones = False
+        self.is_expired = False  # a tombstone was dropped because its time was over
+
+
+def map_batch(batch: bytes, header: RecordBatchHeader, offsets: OffsetMap, pause: Callable[[], None]) -> bool:
+    """Adds the keys of a complete, checked batch. Returns False if the map is full, and then sets its end.
+
+    :raises KafkaError: as `filter_batch`.
+    """
+    records = records_of(batch, header)
+    cursor = RecordCursor(header, records, 0, len(records))
+    start_offset = offsets.start_offset
+    step_end = _STEP_BYTES
+    while cursor.advance_to_key():
+        if cursor.record_start > step_end:
+            step_end = _next_step(cursor, pause)
+        key = cursor.key
+        if key is not None and cursor.offset >= start_offset and not offsets.put(key, cursor.offset):
+            offsets.end_offset = cursor.offset
+            return False
+    return True
+
+
 def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
     """Returns the remaining part of a complete, checked batch.
 
@@ -65,23 +99,20 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     count = header.record_count
     if header.is_control or header.base_offset >= rules.offsets.end_offset:
         return Cleaned(batch, count, count, 0)
-    records = records_of(batch, header)
-    kept, invalid, has_tombstones, is_expired = _choose(batch, records, header, rules)
-    is_withheld = has_tombstones and _is_due(header, rules)
-    kept_count = kept.count(1)
+    kept = _choose(records_of(batch, header), header, rules)
     # A batch has only one horizon. If it holds a tombstone past the end of this compaction, the batch gets its horizon
     # from a later one: the time of a tombstone must not begin while the records that it deletes are still there.
-    new_horizon = None
     is_fully_mapped = header.last_offset < rules.offsets.end_offset
-    if has_tombstones and is_fully_mapped and not header.attributes & DELETE_HORIZON_FLAG and rules.is_time_confirmed:
-        new_horizon = rules.now_ms + rules.delete_retention_ms
-    if kept_count:
-        if kept_count == count and new_horizon is None:
-            return Cleaned(batch, count, count, 0, is_withheld=is_withheld)
-        data = _rewritten(header, records, kept, new_horizon) or _rewritten(header, records, kept, None)
-    else:
+    has_horizon = bool(header.attributes & DELETE_HORIZON_FLAG)
+    needs_horizon = kept.has_tombstones and is_fully_mapped and not has_horizon and rules.is_time_confirmed
+    if not kept.count:
         data = without_records(header, rules).data
-    return Cleaned(data, count, kept_count, invalid, is_expired, is_withheld)
+    elif kept.count == count and not needs_horizon:
+        data = batch
+    else:
+        data = _rewritten(header, kept, rules, needs_horizon)
+    is_withheld = kept.has_tombstones and _is_due(header, rules)
+    return Cleaned(data, count, kept.count, kept.invalid_count, kept.is_expired, is_withheld)
 
 
 def without_records(header: RecordBatchHeader, rules: CleaningRules) -> Cleaned:
@@ -106,18 +137,7 @@ def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules)
         if header.next_offset > rules.removable_below:
             return kept._replace(is_withheld=True)
         return Cleaned(b"", count, 0, 0, is_expired=True)
-    horizon = rules.now_ms + rules.delete_retention_ms
-    rewritten = _rewritten(header, batch[HEADER_SIZE:], bytearray(b"\x01" * count), horizon)
-    return kept._replace(data=rewritten or batch)
-
-
-def record_keys(batch: bytes, header: RecordBatchHeader) -> Iterator[tuple[int, bytes | None]]:
-    """Yields (offset delta, key) of the records of a complete, checked batch.
-
-    :raises KafkaError: as `filter_batch`.
-    """
-    for delta, key, _ in keys_of(batch, header, records_of(batch, header)):
-        yield delta, key
+    return kept._replace(data=_with_horizon(header, batch[HEADER_SIZE:], rules))
 
 
 def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
@@ -128,76 +148,75 @@ def _is_due(header: RecordBatchHeader, rules: CleaningRules) -> bool:
     return rules.is_time_confirmed and has_horizon and rules.now_ms >= header.base_timestamp
 
 
-def _choose(
-    batch: bytes, records: bytes, header: RecordBatchHeader, rules: CleaningRules
-) -> tuple[bytearray, int, bool, bool]:
-    """Returns 1 for each record that stays, the number of records without a key, whether a tombstone stays, and whether
-    one is removed because its time is over.
-    """
+def _choose(records: bytes, header: RecordBatchHeader, rules: CleaningRules) -> _Choice:
     tombstones_go = _is_due(header, rules) and header.next_offset <= rules.removable_below
-    latest = rules.offsets.latest
-    end_offset = rules.offsets.end_offset
-    base_offset = header.base_offset
-    kept = bytearray()
-    invalid = 0
-    has_tombstones = False
-    is_expired = False
-    for delta, key, is_tombstone in keys_of(batch, header, records):
-        offset = base_offset + delta
-        if offset >= end_offset:
-            kept.append(1)
-        elif key is None:
-            invalid += 1
-            kept.append(0)
-        elif latest(key) > offset:
-            kept.append(0)
-        elif is_tombstone and tombstones_go:
-            is_expired = True
-            kept.append(0)
-        else:
-            has_tombstones = has_tombstones or is_tombstone
-            kept.append(1)
-    return kept, invalid, has_tombstones, is_expired
-
-
-def _rewritten(header: RecordBatchHeader, records: bytes, kept: bytearray, new_horizon: int | None) -> bytes:
-    """Returns b"" if the timestamps are too far from the horizon to be encoded; then the batch gets none."""
+    offsets = rules.offsets
+    end_offset = offsets.end_offset
+    kept = _Choice()
     parts: list[bytes] = []
-    base_timestamp = header.base_timestamp
-    moved_ms = 0 if new_horizon is None else new_horizon - base_timestamp
-    newest = -1
-    oldest = base_timestamp
-    for start, end in _places(records, kept):
-        timestamp = base_timestamp + timestamp_delta_at(records, start)
-        newest = max(newest, timestamp)
-        oldest = min(oldest, timestamp)
-        if moved_ms:
-            parts.append(with_base_timestamp_moved(records, start, end, moved_ms))
-        else:
-            parts.append(records[start:end])
-    if moved_ms and (newest > _INT64_MAX or min(oldest, oldest - base_timestamp - moved_ms) < -_INT64_MAX):
-        return b""
+    cursor = RecordCursor(header, records, 0, len(records))
+    step_end = _STEP_BYTES
+    while cursor.advance_to_key():
+        if cursor.record_start > step_end:
+            step_end = _next_step(cursor, rules.pause)
+        offset = cursor.offset
+        if offset < end_offset:
+            key = cursor.key
+            if key is None:
+                kept.invalid_count += 1
+                continue
+            if offsets.latest(key) > offset:
+                continue
+            if cursor.is_tombstone():
+                if tombstones_go:
+                    kept.is_expired = True
+                    continue
+                kept.has_tombstones = True
+        parts.append(records[cursor.record_start : cursor.record_end])
+        timestamp = header.base_timestamp + int(cursor.timestamp_delta())
+        if timestamp > kept.newest_timestamp:
+            kept.newest_timestamp = timestamp
+    kept.records = b"".join(parts)
+    kept.count = len(parts)
+    return kept
+
+
+def _rewritten(header: RecordBatchHeader, kept: _Choice, rules: CleaningRules, needs_horizon: bool) -> bytes:
     if header.attributes & LOG_APPEND_TIME_FLAG:
-        newest = header.max_timestamp  # every record has this time
-    data = b"".join(parts)
-    if header.compression:
-        data = compress(data, header.compression)
-    horizon_flag = 0 if new_horizon is None else DELETE_HORIZON_FLAG
-    return signed_batch(
-        header.replace(
-            attributes=header.attributes | horizon_flag,
-            base_timestamp=base_timestamp if new_horizon is None else new_horizon,
-            max_timestamp=min(newest, _INT64_MAX),
-            record_count=kept.count(1),
-        ),
-        data,
-    )
+        max_timestamp = header.max_timestamp  # every record has this time
+    else:
+        max_timestamp = min(kept.newest_timestamp, _INT64_MAX)
+    header = header.replace(record_count=kept.count, max_timestamp=max_timestamp)
+    return _with_horizon(header, kept.records, rules) if needs_horizon else _batch_of(header, kept.records)
 
 
-def _places(records: bytes, kept: bytearray) -> Iterator[tuple[int, int]]:
-    for index, (start, end, _, _, _) in enumerate(scan_records(records, len(kept))):
-        if kept[index]:
-            yield start, end
+def _with_horizon(header: RecordBatchHeader, records: bytes, rules: CleaningRules) -> bytes:
+    """Returns a batch of these records with a delete horizon, or without one if their times are too far from it."""
+    horizon = rules.now_ms + rules.delete_retention_ms
+    if horizon > _INT64_MAX:
+        return _batch_of(header, records)
+    parts: list[bytes] = []
+    cursor = RecordCursor(header, records, 0, len(records))
+    step_end = _STEP_BYTES
+    while cursor.advance_to_key():
+        if cursor.record_start > step_end:
+            step_end = _next_step(cursor, rules.pause)
+        timestamp = header.base_timestamp + int(cursor.timestamp_delta())
+        if timestamp > _INT64_MAX or timestamp - horizon < -_INT64_MAX:
+            return _batch_of(header, records)
+        parts.append(cursor.with_timestamp_delta(timestamp - horizon))
+    header = header.replace(attributes=header.attributes | DELETE_HORIZON_FLAG, base_timestamp=horizon)
+    return _batch_of(header, b"".join(parts))
+
+
+def _next_step(cursor: RecordCursor, pause: Callable[[], None]) -> int:
+    """Pauses, and returns the position at which the next step ends."""
+    pause()
+    return cursor.record_start + _STEP_BYTES
+
+
+def _batch_of(header: RecordBatchHeader, records: bytes) -> bytes:
+    return signed_batch(header, compress(records, header.compression) if header.compression else records)
 
 
 def empty_batch(header: RecordBatchHeader) -> bytes:

@@ -4,8 +4,8 @@ It touches nothing that the event loop changes. It opens the files of inactive s
 when the compaction began, and writes new files under names that the log ignores. The event loop then checks whether the
 result still fits (`log_cleaner.py`).
 
-It works in slices of a few milliseconds with pauses in between. So the event loop never waits long for the interpreter,
-and the disk has time for others.
+It works in slices of a few milliseconds and pauses between them while the broker has other work. So the event loop
+never waits long for the interpreter.
 """
 
 from __future__ import annotations
@@ -29,14 +29,17 @@ from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import CLEANED_SUFFIX, Segment
 from ..segments.segment_scan import DamagedRange, SegmentScan
 from ..segments.transaction_index import scan_index
-from .batch_filter import CleaningRules, empty_batch, filter_batch, record_keys
+from .batch_filter import CleaningRules, empty_batch, filter_batch, map_batch
 from .offset_map import OffsetMap
 from .progress import NO_LIMIT
 from .transaction_filter import AbortedRecords, TransactionFilter
 
 _SLICE_S: Final = 0.002
 _WRITE_BYTES: Final = 1 << 20
+_PAUSE_MIN_S: Final = 0.0001
 _PAUSE_MAX_S: Final = 0.1
+_PAUSE_PER_OTHER_WORK: Final = 8
+"""A client that waits for each response keeps the broker busy for only a part of the time that it needs."""
 
 
 class CleaningAborted(Exception):
@@ -83,15 +86,25 @@ class CleanedBytes(NamedTuple):
     withheld_below: int = 0  # that of the last one whose time is over, and that stays for other replicas
 
 
+def _other_threads_s() -> float:
+    """Returns the processor time that the other threads of this process have used."""
+    return time.process_time() - time.thread_time()
+
+
 @dataclass
 class Pace:
-    """Pauses between slices of work. They are longer if a rate is set."""
+    """Pauses between slices of work: not at all in an idle broker, and half of the time in a busy one.
+
+    The pauses are longer if a rate is set.
+    """
 
     bytes_per_second_max: float = float("inf")
     sleep: Callable[[float], object] = field(default_factory=lambda: Event().wait)  # libfaketime breaks time.sleep
+    other_work_s: Callable[[], float] = _other_threads_s
     # Looked up at each call, because simulations replace the clock.
     _began_s: float = field(default_factory=lambda: time.monotonic())
     _bytes: int = 0
+    _earlier_work_s: float = 0.0
 
     def worked(self, size_bytes: int, is_over: Callable[[], bool]) -> None:
         """Counts bytes that were read or written, and pauses if it is time to.
@@ -102,12 +115,19 @@ class Pace:
         spent_s = time.monotonic() - self._began_s
         owed_s = self._bytes / self.bytes_per_second_max - spent_s
         if spent_s >= _SLICE_S or owed_s > _SLICE_S:
-            left_s = max(owed_s, min(spent_s, 5 * _SLICE_S))
+            left_s = max(owed_s, min(spent_s, 5 * _SLICE_S, self._wanted_by_others_s()))
             while left_s > 0 and not is_over():
                 self.sleep(min(left_s, _PAUSE_MAX_S))
                 left_s -= _PAUSE_MAX_S
             self._bytes = 0
             self._began_s = time.monotonic()
+
+    def _wanted_by_others_s(self) -> float:
+        """Returns the pause that the other threads have earned with their work since the last call."""
+        earlier_s = self._earlier_work_s
+        self._earlier_work_s = self.other_work_s()
+        wanted_s = _PAUSE_PER_OTHER_WORK * (self._earlier_work_s - earlier_s)
+        return wanted_s if wanted_s >= _PAUSE_MIN_S else 0.0
 
 
 class Cleaning:
@@ -145,6 +165,9 @@ class Cleaning:
 
     def _is_over(self) -> bool:
         return self.abort or not self._is_wanted()
+
+    def _pause(self) -> None:
+        self._pace.worked(0, self._is_over)
 
     def _batches(self, source: SourceFile) -> Iterator[tuple[bytes, RecordBatchHeader]]:
         """Yields every batch of a file, completely checked.
@@ -216,11 +239,8 @@ class Cleaning:
                     if aborted.marker_offset(header.producer_id, header.base_offset) is not None:
                         continue
                     offsets.unmarked.add(header.producer_id)
-                for delta, key in record_keys(batch, header):
-                    offset = header.base_offset + delta
-                    if key is not None and offset >= start_offset and not offsets.put(key, offset):
-                        offsets.end_offset = offset
-                        return offsets
+                if not map_batch(batch, header, offsets, self._pause):
+                    return offsets
         offsets.end_offset = end_offset
         return offsets
 
@@ -239,6 +259,7 @@ class Cleaning:
             self._now_ms,
             self._config.delete_retention_ms,
             *needs,
+            self._pause,
             self._is_time_confirmed,
             self._removable_below,
             self._expired_below,
@@ -287,6 +308,7 @@ class Cleaning:
                     cleaned = filter_batch(batch, header, rules)
                 if cleaned.data:
                     writer.write(cleaned.data)
+                    self._pace.worked(len(cleaned.data), self._is_over)
                 self._changed = self._changed or cleaned.data is not batch
                 bytes_read += len(batch)
                 records_read += cleaned.records_read

@@ -86,6 +86,11 @@ class LogCleaner:
         self._one_at_a_time = one_at_a_time
         self._compacting: PartitionLog | None = None
 
+    @property
+    def backoff_ms(self) -> int:
+        """How long an idle cleaner may take to notice that a log is due."""
+        return self._config.backoff_ms
+
     def start(self) -> None:
         """Starts the work on the running loop."""
         if self._config.enable:
@@ -197,15 +202,25 @@ class LogCleaner:
         if log.flush_due and log.on_flush_wanted is not None:  # after a restart, no append may have done that
             log.on_flush_wanted(log)
         self._chosen = log
+        cleanable = self._due_part(key, log)
+        self._chosen = None
+        return None if cleanable is None else _Candidate(key, log, cleanable)
+
+    def due_up_to(self, key: TopicIdPartition) -> int | None:
+        """Returns the offset up to which a log should be compacted now, or None if it need not be."""
+        log = self._logs.get(key)
+        if not self._config.enable or log is None or not self.may_clean(log):
+            return None
+        cleanable = self._due_part(key, log)
+        return None if cleanable is None else cleanable.end_offset
+
+    def _due_part(self, key: TopicIdPartition, log: PartitionLog) -> Cleanable | None:
         try:
             cleanable = self.cleanable(key, log)
         except (OSError, CorruptFileError) as error:
             logger.error("log_cleaning_failed partition=%s error=%s", log.topic_partition, error)
-            cleanable = None
-        self._chosen = None
-        if cleanable is None or not cleanable.is_due(log.config):
             return None
-        return _Candidate(key, log, cleanable)
+        return cleanable if cleanable is not None and cleanable.is_due(log.config) else None
 
     def cleanable(self, key: TopicIdPartition, log: PartitionLog) -> Cleanable | None:
         """Returns the part of this log that can be compacted now, if any."""

@@ -15,9 +15,8 @@ BYTES_PER_KEY: Final = 192
 _HASH_SIZE: Final = 16
 
 
-def short_key(key: bytes) -> bytes:
-    """Returns the key itself or its hash."""
-    return key if len(key) < _HASH_SIZE else blake2b(key, digest_size=_HASH_SIZE).digest()
+def _hash_of(key: bytes) -> bytes:
+    return blake2b(key, digest_size=_HASH_SIZE).digest()
 
 
 class OffsetMap:
@@ -37,7 +36,7 @@ class OffsetMap:
     def put(self, key: bytes, offset: int) -> bool:
         """Adds a record. Returns False if the map is full, and then also for all later records."""
         latest = self._latest
-        short = short_key(key)
+        short = key if len(key) < _HASH_SIZE else _hash_of(key)
         if len(latest) >= self.keys_max and short not in latest:
             self.full = True
             return False
@@ -46,4 +45,4 @@ class OffsetMap:
 
     def latest(self, key: bytes) -> int:
         """Returns the latest offset of this key, or -1."""
-        return self._latest.get(short_key(key), -1)
+        return self._latest.get(key if len(key) < _HASH_SIZE else _hash_of(key), -1)

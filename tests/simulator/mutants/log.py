@@ -228,7 +228,7 @@ MUTANTS: Final = (
             rewrite(
                 batch_filter,
                 "_rewritten",
-                ("record_count=kept.count(1),", "record_count=kept.count(1), last_offset_delta=kept.count(1) - 1,"),
+                ("record_count=kept.count,", "record_count=kept.count, last_offset_delta=kept.count - 1,"),
             ),
         ),
         prefer=("topics",),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import NamedTuple
 
 import pytest
@@ -10,10 +11,11 @@ from harness.strange_batches import record
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.errors import InvalidRecordError
-from klamm.proto.records.batch import HEADER_SIZE, parse_header
+from klamm.proto.records.batch import HEADER_SIZE
 from klamm.proto.records.check import RecordCheck
-from klamm.proto.records.codec import keys_of
+from klamm.proto.records.codec import read_batch
 from klamm.proto.records.scan import scan_records
+from unit.proto.records.test_cursor import keys_in
 
 
 class Found(NamedTuple):
@@ -222,10 +224,12 @@ def test_what_is_taken_can_be_read_by_the_codec(rows: list[Row], choice: st.Data
     batch = bytearray(new_batch(b"".join(records), len(records), now_ms=0))
     for _ in range(choice.draw(st.integers(0, 3))):
         batch[choice.draw(st.integers(HEADER_SIZE, len(batch) - 1))] = choice.draw(st.integers(0, 255))
-    taken, header = bytes(batch), parse_header(batch)
+    taken = bytes(batch)
     try:
         check(taken, len(records), HEADER_SIZE)
     except InvalidRecordError:
         return
     expected = [found[2:] for found in scan_records(taken[HEADER_SIZE:], len(records))]
-    assert list(keys_of(taken, header, taken[HEADER_SIZE:])) == expected
+    assert keys_in(taken[HEADER_SIZE:], len(records)) == expected
+    with suppress(UnicodeDecodeError):  # the name of a header need not be text
+        assert [(record.offset, record.key, record.value is None) for record in read_batch(taken)] == expected

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import CONTROL_FLAG, HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
 from klamm.proto.records.codec import read_batch
-from klamm.proto.records.scan import with_base_timestamp_moved
 from klamm.proto.records.transaction_marker import MARKER_BYTES_MAX, TransactionMarker, encode_marker, read_marker
+from unit.proto.records.test_cursor import steps
 
 MARKER = TransactionMarker(ProducerId(7), ProducerEpoch(3), LeaderEpoch(9), True)
 
@@ -41,7 +41,7 @@ def test_a_marker_comes_back_even_if_compaction_has_moved_its_time(marker: Trans
     header = parse_header(batch)
     assert read_marker(batch, header) == marker
     records = bytes(batch[HEADER_SIZE:])
-    moved = batch[:HEADER_SIZE] + with_base_timestamp_moved(records, 0, len(records), horizon_ms)
+    moved = batch[:HEADER_SIZE] + next(steps(records, 1)).with_timestamp_delta(-horizon_ms)
     assert read_marker(memoryview(moved), header) == marker
     assert len(moved) <= MARKER_BYTES_MAX
 

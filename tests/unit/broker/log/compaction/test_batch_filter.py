@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import sys
+from unittest.mock import Mock
+
 import pytest
 from harness.keyed_logs import Pair, keyed_batch
-from klamm.broker.log.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch
-from klamm.broker.log.compaction.offset_map import OffsetMap, short_key
+from klamm.broker.log.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch, map_batch
+from klamm.broker.log.compaction.offset_map import OffsetMap
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.records.batch import (
     COMPRESSION_NAMES,
@@ -31,7 +34,7 @@ def rules(
     for key, offset in latest.items():
         assert offsets.put(key, offset)
     offsets.end_offset = end_offset
-    return CleaningRules(offsets, now_ms, RETENTION_MS, producers, {})
+    return CleaningRules(offsets, now_ms, RETENTION_MS, producers, {}, lambda: None)
 
 
 def cleaned(batch: bytes | bytearray, how: CleaningRules) -> Cleaned:
@@ -161,5 +164,26 @@ def test_the_map_is_bounded_and_says_so() -> None:
     assert not offsets.put(b"b", 4)
     assert offsets.full
     assert (offsets.latest(b"a"), offsets.latest(LONG), offsets.latest(b"b"), len(offsets)) == (3, 2, -1, 2)
-    assert len(short_key(LONG)) == 16
-    assert len(short_key(b"x" * 15)) == 15
+
+
+def test_the_map_does_not_hold_on_to_long_keys() -> None:
+    offsets = OffsetMap(0, 2)
+    key = LONG * len(LONG)
+    references = sys.getrefcount(key)
+    offsets.put(key, 1)
+    assert sys.getrefcount(key) == references
+
+
+def test_a_large_batch_has_pauses() -> None:
+    batch = bytes(keyed_batch([(b"%d" % number, b"x" * 1000) for number in range(300)]))
+    pause = Mock(return_value=None)
+    assert map_batch(batch, check_batch(batch), OffsetMap(0, 1000), pause)
+    assert pause.call_count > 1
+    pause.reset_mock()
+    cleaned(batch, rules({})._replace(pause=pause))
+    assert pause.call_count > 1
+
+
+def test_a_tombstone_that_is_kept_forever_gets_no_horizon() -> None:
+    batch = keyed_batch([(b"a", None)])
+    assert cleaned(batch, rules({b"a": 0})._replace(delete_retention_ms=2**63 - 1)).data == batch

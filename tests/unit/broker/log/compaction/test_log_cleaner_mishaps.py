@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -179,6 +180,19 @@ def test_a_pause_for_the_rate_ends_when_no_more_work_is_wanted() -> None:
     pauses.clear()
     Pace(bytes_per_second_max=1, sleep=pauses.append).worked(2, lambda: False)
     assert sum(pauses) == pytest.approx(2, abs=0.1)
+
+
+@pytest.mark.parametrize(("other_work_s", "expected"), [(0, []), (0.000125, [0.001]), (0.004, [0.004])])
+def test_the_pauses_follow_the_other_work_of_the_broker(
+    monkeypatch: pytest.MonkeyPatch, other_work_s: float, expected: list[float]
+) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr("klamm.broker.log.compaction.cleaning.time", clock)
+    pauses: list[float] = []
+    pace = Pace(sleep=pauses.append, other_work_s=lambda: other_work_s)
+    clock.monotonic = lambda: 0.004
+    pace.worked(1, lambda: False)
+    assert pauses == pytest.approx(expected)
 
 
 def test_retention_that_takes_what_is_being_cleaned_is_no_failure(

@@ -1,0 +1,102 @@
+"""Reports the logs that the cleaner does not keep up with, or has given up on.
+
+The cleaner cannot do that itself, because one compaction may keep it busy for hours.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from ...cluster.problems import Problems
+from ...cluster.process.monitoring.metrics import Family, gauge
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.identifiers import TopicIdPartition
+from ...proto.problems_pb2 import ProblemKind
+from ..log.compaction.log_cleaner import LogCleaner
+from ..log.folder.manager import LogManager
+from ..log.partition_log import PartitionLog
+
+DELAY_SECONDS_MAX: Final = 15 * 60
+_WATCH_SECONDS: Final = 10
+_BEHIND: Final = (
+    f"Compaction has been due for more than {DELAY_SECONDS_MAX // 60} minutes, so the log keeps growing. Check the "
+    "broker's log for errors, raise log.cleaner.io.max.bytes.per.second or log.cleaner.dedupe.buffer.size, or move "
+    "compacted partitions to other brokers."
+)
+_GIVEN_UP: Final = (
+    "Compaction has failed, so the log keeps growing. The broker's log says why. It tries again after a restart."
+)
+
+
+class _Backlog(NamedTuple):
+    """The oldest part of a log that is known to wait for compaction."""
+
+    end_offset: int
+    due_since_s: float
+
+
+class CompactionWatch:
+    """Lives on the broker's event loop.
+
+    :param managers: returns the log directories that work
+    """
+
+    def __init__(self, managers: Callable[[], Iterable[LogManager]], problems: Problems) -> None:
+        self._managers = managers
+        self._problems = problems
+        self._backlogs: dict[PartitionLog, _Backlog] = {}
+        self._delay_s = 0.0
+        self._uncleanable_count = 0
+
+    async def watch(self) -> None:
+        """Keeps the problems and the metrics current."""
+        while True:
+            await asyncio.sleep(_WATCH_SECONDS)
+            await self.check(asyncio.get_running_loop().time())
+
+    async def check(self, now_s: float) -> None:
+        """Judges each log once."""
+        backlogs = {}
+        messages = {}
+        time_slice = TimeSlice()
+        for cleaner, key, log in self._compacted_logs():
+            if log.compaction.uncleanable is not None:
+                messages[log.topic_partition] = _GIVEN_UP
+            elif (end_offset := cleaner.due_up_to(key)) is not None:
+                backlog = self._backlogs.get(log)
+                if backlog is None or backlog.end_offset <= log.compaction.cleaned_to:
+                    backlog = _Backlog(end_offset, now_s)
+                backlogs[log] = backlog
+                if now_s - backlog.due_since_s > DELAY_SECONDS_MAX + cleaner.backoff_ms / 1000:
+                    messages[log.topic_partition] = _BEHIND
+            await time_slice.pause()
+
+        self._backlogs = backlogs
+        self._delay_s = max((now_s - backlog.due_since_s for backlog in backlogs.values()), default=0.0)
+        self._uncleanable_count = list(messages.values()).count(_GIVEN_UP)
+        kind = ProblemKind.COMPACTION_BEHIND
+        self._problems.clear_where(lambda old: old.kind == kind and (old.topic, old.partition) not in messages)
+        for (topic, partition), message in messages.items():
+            self._problems.report(topic, partition, kind, message)
+
+    def families(self) -> Iterator[Family]:
+        yield gauge(
+            "klamm_compaction_delay_seconds",
+            "The longest time for which records have been due for compaction on this broker.",
+            self._delay_s,
+        )
+        yield gauge(
+            "kafka_log_logcleanermanager_uncleanable_partitions_count",
+            "Logs whose compaction has failed, and is not tried again before a restart.",
+            self._uncleanable_count,
+        )
+
+    def _compacted_logs(self) -> list[tuple[LogCleaner, TopicIdPartition, PartitionLog]]:
+        return [
+            (manager.cleaner, key, log)
+            for manager in self._managers()
+            for key, log in manager.logs.items()
+            if log.config.compacted
+        ]

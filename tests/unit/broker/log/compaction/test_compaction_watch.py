@@ -1,0 +1,56 @@
+"""A cleaner that falls behind shows as a problem, and one that is only busy does not."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from harness.keyed_logs import COMPACTED, CleanedDisk
+from klamm.broker.monitoring.compaction_watch import DELAY_SECONDS_MAX, CompactionWatch
+from klamm.cluster.problems import Problems
+from klamm.proto.problems_pb2 import ProblemKind
+from unit.broker.log.compaction.test_log_cleaner_mishaps import fill
+
+LONG_S = 2 * DELAY_SECONDS_MAX
+
+
+class WatchedDisk(CleanedDisk):
+    def __init__(self) -> None:
+        super().__init__()
+        self.problems = Problems(self.clock)
+        self.watch = CompactionWatch(lambda: [self.manager], self.problems)
+
+    def make_dirty(self) -> None:
+        fill(self.log)
+        self.flush()
+
+    def is_behind_at(self, now_s: float) -> bool:
+        asyncio.run(self.watch.check(now_s))
+        return self.problems.has("topic", 0, ProblemKind.COMPACTION_BEHIND)
+
+
+def test_a_log_is_reported_until_it_is_compacted() -> None:
+    disk = WatchedDisk()
+    assert not disk.is_behind_at(0)
+    disk.make_dirty()
+    assert not disk.is_behind_at(LONG_S)
+    disk.make_dirty()
+    assert disk.is_behind_at(2 * LONG_S)
+    assert disk.clean()
+    assert not disk.is_behind_at(2 * LONG_S)
+
+
+def test_a_log_that_is_due_again_after_each_compaction_is_not_behind() -> None:
+    disk = WatchedDisk()
+    for turn in range(3):
+        disk.make_dirty()
+        assert not disk.is_behind_at(turn * LONG_S)
+        assert disk.clean()
+
+
+def test_a_log_that_cannot_be_compacted_is_reported_while_it_should_be() -> None:
+    disk = WatchedDisk()
+    disk.log.compaction.uncleanable = "its records cannot be decoded"
+    assert disk.is_behind_at(0)
+    disk.log.update_config(replace(COMPACTED, compacted=False))
+    assert not disk.is_behind_at(0)
