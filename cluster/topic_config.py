@@ -192,7 +192,8 @@ class TopicConfig:
         long(minimum=1),
         default=LONG_MAX,
         broker_name="log.cleaner.max.compaction.lag.ms",
-        doc="The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached.",
+        doc="The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached. "
+        "The newest segment is compacted only after a further write has ended it.",
     )
     max_decompressed_message_bytes: int = _topic_setting(
         "max.decompressed.message.bytes",

@@ -64,7 +64,7 @@ class CompactionWatch:
         for cleaner, key, log in self._compacted_logs():
             if log.compaction.uncleanable is not None:
                 messages[log.topic_partition] = _GIVEN_UP
-            elif (end_offset := cleaner.due_up_to(key)) is not None:
+            elif (end_offset := _due_up_to(cleaner, key, log)) is not None:
                 backlog = self._backlogs.get(log)
                 if backlog is None or backlog.end_offset <= log.compaction.cleaned_to:
                     backlog = _Backlog(end_offset, now_s)
@@ -100,3 +100,10 @@ class CompactionWatch:
             for key, log in manager.logs.items()
             if log.config.compacted
         ]
+
+
+def _due_up_to(cleaner: LogCleaner, key: TopicIdPartition, log: PartitionLog) -> int | None:
+    try:
+        return cleaner.due_up_to(key)
+    except Exception:  # noqa: BLE001 - the cleaner meets the same error and logs it, so this log is not compacted
+        return log.log_end_offset

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class RecordCursor:
-    """After `advance`, the attributes describe one record. Every length in the bytes is checked."""
+    """After `advance`, the attributes describe one record. Every length that it reads is checked."""
 
     def __init__(self, header: RecordBatchHeader, data: bytes, start: int, end: int) -> None:
         """Creates a cursor at the first record. `data` has the uncompressed records from `start` to `end`."""
@@ -65,6 +65,8 @@ class RecordCursor:
 
     def advance_to_key(self) -> bool:
         """Moves to the next record, and reads it only up to its key. Returns False after the last one.
+
+        The rest is skipped unchecked, so this is for batches that passed `RecordCheck` when they were produced.
 
         :raises CorruptRecordError: the bytes are not what the batch's header says
         """

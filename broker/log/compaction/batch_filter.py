@@ -165,7 +165,7 @@ def _choose(records: bytes, header: RecordBatchHeader, rules: CleaningRules) -> 
             if key is None:
                 kept.invalid_count += 1
                 continue
-            if offsets.latest(key) > offset:
+            if offsets.is_replaced(key, offset):
                 continue
             if cursor.is_tombstone():
                 if tombstones_go:

@@ -39,7 +39,7 @@ _WRITE_BYTES: Final = 1 << 20
 _PAUSE_MIN_S: Final = 0.0001
 _PAUSE_MAX_S: Final = 0.1
 _PAUSE_PER_OTHER_WORK: Final = 8
-"""A client that waits for each response keeps the broker busy for only a part of the time that it needs."""
+"""A pause is this many times as long as other threads have worked, because clients also need time between requests."""
 
 
 class CleaningAborted(Exception):
@@ -95,7 +95,7 @@ def _other_threads_s() -> float:
 class Pace:
     """Pauses between slices of work: not at all in an idle broker, and half of the time in a busy one.
 
-    The pauses are longer if a rate is set.
+    The pauses are longer if a rate is set. Any thread may change that, even during a pause.
     """
 
     bytes_per_second_max: float = float("inf")
@@ -113,14 +113,19 @@ class Pace:
         """
         self._bytes += size_bytes
         spent_s = time.monotonic() - self._began_s
-        owed_s = self._bytes / self.bytes_per_second_max - spent_s
-        if spent_s >= _SLICE_S or owed_s > _SLICE_S:
-            left_s = max(owed_s, min(spent_s, 5 * _SLICE_S, self._wanted_by_others_s()))
-            while left_s > 0 and not is_over():
-                self.sleep(min(left_s, _PAUSE_MAX_S))
-                left_s -= _PAUSE_MAX_S
-            self._bytes = 0
-            self._began_s = time.monotonic()
+        if spent_s < _SLICE_S and self._owed_s(spent_s) <= _SLICE_S:
+            return
+        for_others_s = min(spent_s, 5 * _SLICE_S, self._wanted_by_others_s())
+        paused_s = 0.0
+        while (left_s := max(for_others_s, self._owed_s(spent_s)) - paused_s) > 0 and not is_over():
+            self.sleep(min(left_s, _PAUSE_MAX_S))
+            paused_s += _PAUSE_MAX_S
+        self._bytes = 0
+        self._began_s = time.monotonic()
+
+    def _owed_s(self, spent_s: float) -> float:
+        """Returns the pause that the rate demands."""
+        return self._bytes / self.bytes_per_second_max - spent_s
 
     def _wanted_by_others_s(self) -> float:
         """Returns the pause that the other threads have earned with their work since the last call."""
@@ -157,7 +162,7 @@ class Cleaning:
         self._file_system = file_system
         self._directory = directory
         self._config = config
-        self._pace = pace
+        self.pace = pace
         self._now_ms = now_ms
         self._is_wanted = is_wanted
         self._aborted = aborted
@@ -167,7 +172,7 @@ class Cleaning:
         return self.abort or not self._is_wanted()
 
     def _pause(self) -> None:
-        self._pace.worked(0, self._is_over)
+        self.pace.worked(0, self._is_over)
 
     def _batches(self, source: SourceFile) -> Iterator[tuple[bytes, RecordBatchHeader]]:
         """Yields every batch of a file, completely checked.
@@ -201,7 +206,7 @@ class Cleaning:
                     raise DamageMet(item)
                 batch = scan.read(item.position, item.header.size_bytes)
                 yield batch, check_batch(batch)  # it may have been read again after its check
-                self._pace.worked(len(batch), self._is_over)
+                self.pace.worked(len(batch), self._is_over)
 
     def _aborted_from(self, first: SourceFile) -> AbortedRecords:
         return AbortedRecords(
@@ -308,7 +313,7 @@ class Cleaning:
                     cleaned = filter_batch(batch, header, rules)
                 if cleaned.data:
                     writer.write(cleaned.data)
-                    self._pace.worked(len(cleaned.data), self._is_over)
+                    self.pace.worked(len(cleaned.data), self._is_over)
                 self._changed = self._changed or cleaned.data is not batch
                 bytes_read += len(batch)
                 records_read += cleaned.records_read

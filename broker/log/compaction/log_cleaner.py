@@ -99,10 +99,12 @@ class LogCleaner:
     def reconfigure(self, config: LogCleanerConfig) -> None:
         """Applies new settings.
 
-        A pause begins again if its length has changed. The other settings count from the next compaction.
+        A pause begins again if its length has changed. The memory for keys changes with the next compaction.
         """
         backoff_ms = self._config.backoff_ms
         self._config = config
+        if self._running is not None:
+            self._running[1].pace.bytes_per_second_max = config.io_max_bytes_per_second
         if self._task is not None and self._is_resting and config.backoff_ms != backoff_ms:
             self._task.cancel()
             self.start()
@@ -202,25 +204,26 @@ class LogCleaner:
         if log.flush_due and log.on_flush_wanted is not None:  # after a restart, no append may have done that
             log.on_flush_wanted(log)
         self._chosen = log
-        cleanable = self._due_part(key, log)
-        self._chosen = None
-        return None if cleanable is None else _Candidate(key, log, cleanable)
-
-    def due_up_to(self, key: TopicIdPartition) -> int | None:
-        """Returns the offset up to which a log should be compacted now, or None if it need not be."""
-        log = self._logs.get(key)
-        if not self._config.enable or log is None or not self.may_clean(log):
-            return None
-        cleanable = self._due_part(key, log)
-        return None if cleanable is None else cleanable.end_offset
-
-    def _due_part(self, key: TopicIdPartition, log: PartitionLog) -> Cleanable | None:
         try:
             cleanable = self.cleanable(key, log)
         except (OSError, CorruptFileError) as error:
             logger.error("log_cleaning_failed partition=%s error=%s", log.topic_partition, error)
+            cleanable = None
+        self._chosen = None
+        if cleanable is None or not cleanable.is_due(log.config):
             return None
-        return cleanable if cleanable is not None and cleanable.is_due(log.config) else None
+        return _Candidate(key, log, cleanable)
+
+    def due_up_to(self, key: TopicIdPartition) -> int | None:
+        """Returns the offset up to which a log should be compacted now, or None if it need not be.
+
+        :raises OSError, CorruptFileError: the times of its segments cannot be read.
+        """
+        log = self._logs.get(key)
+        if not self._config.enable or log is None or not self.may_clean(log):
+            return None
+        cleanable = self.cleanable(key, log)
+        return cleanable.end_offset if cleanable is not None and cleanable.is_due(log.config) else None
 
     def cleanable(self, key: TopicIdPartition, log: PartitionLog) -> Cleanable | None:
         """Returns the part of this log that can be compacted now, if any."""

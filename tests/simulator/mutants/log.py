@@ -216,7 +216,7 @@ MUTANTS: Final = (
         "Compaction also removes the newest record of a key.",
         "The last value of a key must be kept.",
         (3,),
-        (rewrite(batch_filter, "_choose", ("latest(key) > offset:", "latest(key) >= offset:")),),
+        (rewrite(batch_filter, "_choose", ("is_replaced(key, offset):", "is_replaced(key, -1):")),),
         prefer=("topics",),
     ),
     Mutant(

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from unittest.mock import Mock
 
 import pytest
 from harness.keyed_logs import Pair, keyed_batch
+from hypothesis import given
+from hypothesis import strategies as st
 from klamm.broker.log.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch, map_batch
 from klamm.broker.log.compaction.offset_map import OffsetMap
 from klamm.proto.errors import CorruptRecordError
@@ -28,10 +31,17 @@ CODECS = pytest.mark.parametrize("compression", range(5), ids=COMPRESSION_NAMES)
 
 
 def rules(
-    latest: dict[bytes, int], end_offset: int = 1_000, *, now_ms: int = NOW_MS, producers: frozenset[int] = frozenset()
+    latest: dict[bytes, int],
+    end_offset: int = 1_000,
+    *,
+    now_ms: int = NOW_MS,
+    producers: frozenset[int] = frozenset(),
+    earlier: Sequence[tuple[bytes, int]] = (),
 ) -> CleaningRules:
-    offsets = OffsetMap(0, 100)
-    for key, offset in latest.items():
+    """Each key is in the map with its latest offset, and with those of `earlier`. The map begins at the lowest."""
+    records = sorted([*earlier, *latest.items()], key=lambda record: record[1])
+    offsets = OffsetMap(records[0][1] if records else 0, 100)
+    for key, offset in records:
         assert offsets.put(key, offset)
     offsets.end_offset = end_offset
     return CleaningRules(offsets, now_ms, RETENTION_MS, producers, {}, lambda: None)
@@ -87,7 +97,7 @@ def test_what_lies_past_the_map_stays_record_by_record() -> None:
 
 def test_the_largest_timestamp_is_that_of_a_record_that_is_left() -> None:
     batch = keyed_batch([(b"a", b"1"), (b"b", b"2"), (b"a", b"3")])
-    header = check_batch(cleaned(batch, rules({b"a": 5, b"b": 1})).data)
+    header = check_batch(cleaned(batch, rules({b"a": 5, b"b": 1}, earlier=[(b"a", 2)])).data)
     assert header.max_timestamp == 1_001
     set_log_append_time(batch, 7_777)
     assert check_batch(cleaned(batch, rules({b"a": 5, b"b": 1})).data).max_timestamp == 7_777
@@ -162,8 +172,29 @@ def test_the_map_is_bounded_and_says_so() -> None:
     offsets = OffsetMap(0, 2)
     assert offsets.put(b"a", 1) and offsets.put(LONG, 2) and offsets.put(b"a", 3)
     assert not offsets.put(b"b", 4)
-    assert offsets.full
-    assert (offsets.latest(b"a"), offsets.latest(LONG), offsets.latest(b"b"), len(offsets)) == (3, 2, -1, 2)
+    assert len(offsets) == 2
+    assert offsets.put(b"a", 10**15)
+    assert not offsets.put(b"a", 10**15 + 1)  # it would need another page of bits
+    assert not offsets.is_replaced(b"a", 10**15)
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from([b"", b"a", LONG, LONG + b"!"]), st.sampled_from([1, 7, 4095, 4096, 10**14]))),
+    st.integers(0, 5000),
+)
+def test_a_record_is_replaced_if_a_later_one_of_its_key_is_mapped(steps: list[tuple[bytes, int]], start: int) -> None:
+    offsets = OffsetMap(start, 10**6)
+    records = []
+    latest = {}
+    offset = -1
+    for key, step in steps:
+        offset += step
+        records.append((key, offset))
+        if offset >= start:
+            assert offsets.put(key, offset)
+            latest[key] = offset
+    for key, offset in records:
+        assert offsets.is_replaced(key, offset) == (latest.get(key, -1) > offset)
 
 
 def test_the_map_does_not_hold_on_to_long_keys() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import patch
 
 from harness.keyed_logs import COMPACTED, CleanedDisk
 from klamm.broker.monitoring.compaction_watch import DELAY_SECONDS_MAX, CompactionWatch
@@ -54,3 +55,11 @@ def test_a_log_that_cannot_be_compacted_is_reported_while_it_should_be() -> None
     assert disk.is_behind_at(0)
     disk.log.update_config(replace(COMPACTED, compacted=False))
     assert not disk.is_behind_at(0)
+
+
+def test_a_log_whose_segments_cannot_be_judged_counts_as_due() -> None:
+    disk = WatchedDisk()
+    disk.make_dirty()
+    with patch.object(disk.manager.cleaner, "cleanable", side_effect=OSError):
+        assert not disk.is_behind_at(0)
+        assert disk.is_behind_at(LONG_S)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,6 +22,7 @@ from harness.keyed_logs import (
     table,
 )
 from klamm.broker.log.compaction.cleanable import Cleanable
+from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.log.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.compaction.offset_map import OffsetMap
 from klamm.broker.log.log_retention import delete_expired_segments
@@ -193,6 +195,21 @@ def test_the_pauses_follow_the_other_work_of_the_broker(
     clock.monotonic = lambda: 0.004
     pace.worked(1, lambda: False)
     assert pauses == pytest.approx(expected)
+
+
+def test_a_higher_rate_ends_the_pause_of_a_running_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = CleanedDisk()
+    fill(disk.log)
+    pauses: list[float] = []
+
+    def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        disk.manager.cleaner.reconfigure(LogCleanerConfig())
+
+    monkeypatch.setattr("klamm.broker.log.compaction.cleaning.Pace", partial(Pace, sleep=sleep, other_work_s=float))
+    disk.manager.cleaner.reconfigure(LogCleanerConfig(io_max_bytes_per_second=1))
+    assert disk.clean()
+    assert len(pauses) == 1
 
 
 def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
