@@ -118,7 +118,7 @@ def end_of_last_gap(setting: str) -> int:
     return int(newest.partition(":")[0] or 0)
 
 
-def is_restored_since(setting: str, partition: int, gap_end: int) -> bool:
+def survived_restores_since(setting: str, partition: int, gap_end: int) -> bool:
     """Returns False if a restore after the one whose gap ends at `gap_end` did not have this partition."""
     return all(partition < len(starts) for end, starts in _entries(setting) if end > gap_end)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import end_of_last_gap, is_restored_since
+from ...proto.offset_gaps import end_of_last_gap, survived_restores_since
 from . import SinkError
 from .table import SinkTable
 
@@ -29,14 +29,15 @@ def follow_restores(
 
     :raises SinkError: the offset of an assigned partition has not
     """
-    known_end = int(table.properties.get(_LAST_GAP_END, 0))
+    noted = table.properties.get(_LAST_GAP_END)  # a table of a preview has none
+    known_end = end_of_last_gap(gap_setting) if noted is None else int(noted)
     lost = {
         partition
         for partition, offset in offsets.items()
-        if offset and not is_restored_since(gap_setting, partition, known_end)
+        if offset and not survived_restores_since(gap_setting, partition, known_end)
     }
     for name in assigned:
         if name.partition in lost:
             raise SinkError(f"a restore has lost {name}, and its new records have old offsets; choose another table")
-    if not lost and end_of_last_gap(gap_setting) > known_end:
+    if noted is None or (not lost and end_of_last_gap(gap_setting) > known_end):
         table.commit(None, {}, {}, restore_properties(gap_setting))
