@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum
-from typing import Any, Final
+from functools import cache
+from typing import Any, Final, NamedTuple
 
 from ..cluster.image import MetadataImage
 from ..cluster.secret_settings import is_secret
@@ -31,7 +32,18 @@ _NUMBERED: Final[dict[str, type[IntEnum]]] = {
     "resource_type": ResourceType,
 }
 """The fields of an ACL that are plain numbers."""
-_NAMES: Final = {(field, member.value): member.name for field, members in _NUMBERED.items() for member in members}
+
+
+class _Field(NamedTuple):
+    """How a field of a message is logged."""
+
+    name: str
+    label: str
+    is_bytes: bool
+    has_presence: bool
+    message_type: Any
+    names: dict[int, str]
+    """What its numbers stand for."""
 
 
 def log_changes(command: Command, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
@@ -67,16 +79,16 @@ def _fields(message: Any, name_of: Callable[[bytes], str], suffix: str = "") -> 
 
     The elements of a list get their place as a suffix.
     """
-    for field in message.DESCRIPTOR.fields:
+    for field in _logged_fields(message.DESCRIPTOR):
         value = getattr(message, field.name)
-        name = f"{'acl_' if field.name in ('principal', 'host') and _is_acl(message) else ''}{field.name}{suffix}"
-        if field.type == field.TYPE_BYTES:
+        name = field.label + suffix
+        if field.is_bytes:
             if field.name == "topic_id" and isinstance(value, bytes):
                 yield f"topic{suffix}", name_of(value)
         elif field.has_presence and not message.HasField(field.name):
             yield name, None
         elif field.message_type is None:
-            yield name, _plain(message, field, value)
+            yield name, field.names.get(value, value) if isinstance(value, int) else value
         elif field.has_presence:
             yield from _fields(value, name_of, suffix)
         elif field.message_type.GetOptions().map_entry:
@@ -86,14 +98,17 @@ def _fields(message: Any, name_of: Callable[[bytes], str], suffix: str = "") -> 
                 yield from _fields(element, name_of, f"{suffix}.{place}")
 
 
-def _is_acl(message: Any) -> bool:
-    return bool(message.DESCRIPTOR.name == "AccessControlEntry")
-
-
-def _plain(message: Any, field: Any, value: Any) -> object:
-    """Returns the name that a number stands for, or any other value as it is."""
-    if not isinstance(value, int):
-        return value
-    if field.enum_type is not None and value in field.enum_type.values_by_number:
-        return field.enum_type.values_by_number[value].name
-    return _NAMES.get((field.name, value), value) if _is_acl(message) else value
+@cache  # descriptors are slow to read, and one command can have thousands of records
+def _logged_fields(descriptor: Any) -> list[_Field]:
+    is_acl = descriptor.name == "AccessControlEntry"
+    fields = []
+    for field in descriptor.fields:
+        label = f"acl_{field.name}" if is_acl and field.name in ("principal", "host") else field.name
+        names = {}
+        if field.enum_type is not None:
+            names = {value.number: value.name for value in field.enum_type.values}
+        elif is_acl:
+            names = {member.value: member.name for member in _NUMBERED.get(field.name, ())}
+        is_bytes = field.type == field.TYPE_BYTES
+        fields.append(_Field(field.name, label, is_bytes, field.has_presence, field.message_type, names))
+    return fields
