@@ -246,7 +246,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
             return ConsumerGroupHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
-        if request.member_epoch == JOIN_EPOCH:
+        if request.member_epoch <= JOIN_EPOCH:  # a leave must not overtake its join
             await self._joins.wait(request.group_id)
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):

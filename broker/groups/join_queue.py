@@ -1,4 +1,4 @@
-"""Lets the members of a group join one at a time, so that the broker serves other clients in between.
+"""Lets the members of a KIP-848 group join one at a time, so that the broker serves other clients in between.
 
 Each join computes a new assignment for the whole group, which takes milliseconds in a large one. When hundreds of
 members start together, their requests would otherwise all be decided in one iteration of the event loop.

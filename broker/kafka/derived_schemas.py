@@ -1,7 +1,7 @@
 """The versions of Kafka's messages that kio lacks, each described by how it differs from a version that kio has.
 
 kio has the versions of Apache Kafka 4.3. Missing are those that Kafka 4.4 has added, and the old ones that Kafka 4.0
-has removed (KIP-896). Their classes are made in kio's form, so handlers, the decoder and kio's writer treat them alike.
+has removed (KIP-896). Their classes are made in kio's form, so handlers, the decoder and the encoder treat them alike.
 """
 
 from __future__ import annotations

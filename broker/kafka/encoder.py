@@ -15,12 +15,13 @@ from functools import cache
 from operator import attrgetter
 from typing import Any, Final, get_args, get_origin
 
-from ...proto.kafka_types import NO_TAGS, encoded_count, tagged, uvarint
+from ...proto.kafka_types import encoded_count, tagged, uvarint
 from .decoder import NUMBER_FORMATS, field_runs, struct_of, without_none
 
 Encode = Callable[[Any], bytes]
 
 _FORMATS: Final = {**NUMBER_FORMATS, "error_code": "h"}
+_NO_TAGGED_FIELDS: Final = b"\0"  # their count
 _INT16: Final = struct.Struct(">h")
 _INT32: Final = struct.Struct(">i")
 _INT64: Final = struct.Struct(">q")
@@ -40,7 +41,7 @@ def entity_encoder(kind: Any) -> Encode:
     tagged_fields = {field.metadata["tag"]: field for field in dataclasses.fields(kind) if "tag" in field.metadata}
     if tagged_fields:
         steps.append(_tags_encoder(tagged_fields))
-    ending = uvarint(len(NO_TAGS)) if flexible and not tagged_fields else b""
+    ending = _NO_TAGGED_FIELDS if flexible and not tagged_fields else b""
 
     def encode_entity(entity: Any) -> bytes:
         data = b""

@@ -283,7 +283,8 @@ class Reader:
 
 def _unchanged_outcome(fetch: Fetch, place: int) -> FetchOutcome | None:
     """Returns the outcome from before the wait for a partition in `fetch.caught_up`, or None if it is out of date."""
-    partition, leader, outcome = fetch.caught_up[place]
+    noted: tuple[Partition, LeaderReplica, FetchOutcome] = fetch.caught_up[place]
+    partition, leader, outcome = noted
     is_unchanged = (
         partition.leader is leader
         and partition.failure is None

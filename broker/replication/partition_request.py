@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import clock_doubt
@@ -20,8 +20,6 @@ from .batches.record_validation import DivisibleBatchError, InvalidRecordsError,
 
 if TYPE_CHECKING:
     from ..log.producers.open_transactions import AbortedTransaction
-    from .leader_replica import LeaderReplica
-    from .partition import Partition
 
 ACKS_ALL: Final = -1
 
@@ -133,7 +131,7 @@ class Fetch(Value):
         first: int = 0,
         confirmed: set[tuple[str, int, LeaderEpoch]] | None = None,
         beside_aborted: list[str] | None = None,
-        caught_up: dict[int, tuple[Partition, LeaderReplica, FetchOutcome]] | None = None,
+        caught_up: dict[int, Any] | None = None,
     ) -> None:
         self.partitions: Final = partitions
         self.max_wait_ms: Final = max_wait_ms
@@ -149,7 +147,7 @@ class Fetch(Value):
         self.confirmed: Final = set() if confirmed is None else confirmed
         # Topics with aborted transactions whose records were read under read_uncommitted. Filled in by each read.
         self.beside_aborted: Final = [] if beside_aborted is None else beside_aborted
-        # The partitions without new records, by their places in `partitions`. Filled in when the fetch begins to wait.
+        # The reader's notes on partitions without new records, by their places. Filled in when it begins to wait.
         self.caught_up: Final = {} if caught_up is None else caught_up
 
 
