@@ -112,7 +112,7 @@ class Machine:
             tried.add(name := usable[-1])
             try:
                 state = decode(Round, name.key, await self.store.get(name.key))
-                for record in state.records:  # the rounds of Klamm 0.1.0 have secrets
+                for record in state.records:  # the rounds of a preview have secrets
                     remove_secret(record)
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
                 plan.restored_ms = SystemClock().wall_ms()

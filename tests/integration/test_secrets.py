@@ -223,7 +223,7 @@ def test_clients_carry_on_when_the_secret_is_replaced(cluster: LocalCluster, tmp
 
 
 def bucket_with_secrets(cluster: LocalCluster, folder: Path) -> str:
-    """Writes a round without records that has all secrets, as those of Klamm 0.1.0 do. Returns the bucket's URL."""
+    """Writes a round without records that has all secrets, as those of a preview do. Returns the bucket's URL."""
     image = replace(image_in_nodes(cluster), topics={}, topic_names={}, remote_logs={})
     name = RoundName(str(image.cluster_id), image.end_offset, time_ms=1, is_full=True)
     path = folder / "bucket" / name.key
