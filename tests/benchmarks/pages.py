@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from benchmarks.builds import COMPILED, FOLDER
 from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
 from benchmarks.results import KAFKA, KLAMM, RowResult, load, number, save, spread
-from benchmarks.rows import scaling
-from benchmarks.table import BY_KEY, SETS
+from benchmarks.rows import everyday, scaling
+from benchmarks.table import BY_KEY, EVERYDAY, SETS
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
@@ -76,6 +76,12 @@ LINES: Final = (
     Line("controller-failover", "kill to next created topic", "failover after kill -9 of the controller"),
 )
 """The table that compares Klamm with Apache Kafka, and the bars of the chart."""
+EVERYDAY_LINES: Final = (
+    *(Line(row.key, everyday.COST, row.title) for row in EVERYDAY if row.key != "beside-compaction"),
+    Line("beside-compaction", "duration", "compact 3 million records beside a producer"),
+    Line("beside-compaction", "slowdown of other writes", "how much longer that producer's writes take"),
+)
+"""The table that compares the broker's other work with Apache Kafka's."""
 TOOL_LINES: Final = (
     Line("sdk", "produce", "Klamm's producer against confluent-kafka", "produce with confluent-kafka"),
     Line("sdk", "consume", "Klamm's consumer against confluent-kafka", "consume with confluent-kafka"),
@@ -130,14 +136,15 @@ def write_performance(page: Path, new: Results) -> None:
         for key in SETS["page"]
         if key not in results
         or _setup(results[key].environment) != _setup(latest)
-        or not all(line.advantage(results[key]) for line in (*LINES, *TOOL_LINES) if line.key == key)
+        or not all(line.advantage(results[key]) for line in (*LINES, *EVERYDAY_LINES, *TOOL_LINES) if line.key == key)
     ]
     if missing:
         raise IncompleteError(f"these rows must still be measured on this machine and build: {' '.join(missing)}")
     rounds = mode(results[line.key].rounds for line in LINES)
     first = results[LINES[0].key]
+    head = ("work", "unit", "Klamm", "Apache Kafka", "advantage")
     parts = [
-        _table(("work", "unit", "Klamm", "Apache Kafka", "advantage"), _comparison(LINES, results, rounds)),
+        _table(head, _comparison(LINES, results, rounds)),
         f"Medians (lowest..highest) of {_rounds(rounds)} unless a line says otherwise, {_conditions(first)}, "
         f"and Apache Kafka {first.environment['Apache Kafka']}.",
         _other_losses(results),
@@ -145,6 +152,7 @@ def write_performance(page: Path, new: Results) -> None:
     if failures := sum(len(result.errors) for result in results.values()):
         parts.append(f"Failed runs, which that file lists too: {failures}.")
     _replace(page, "comparison", parts)
+    _replace(page, "everyday", [_table(head, _comparison(EVERYDAY_LINES, results, rounds))])
     head = ("work", "unit", "Klamm", "the other tool", "advantage")
     _replace(page, "tools", [_table(head, _comparison(TOOL_LINES, results, rounds))])
     bars = [Bar(line.name, line.advantage(results[line.key]) or 1.0) for line in LINES]
@@ -178,7 +186,7 @@ def _comparison(lines: Sequence[Line], results: Results, usual_rounds: int) -> I
 
 def _other_losses(results: Results) -> str:
     """Names the figures outside the table in which Klamm is behind. An advantage that rounds to 1.00 is a tie."""
-    shown = {(line.key, line.figure) for line in LINES}
+    shown = {(line.key, line.figure) for line in (*LINES, *EVERYDAY_LINES)}
     others = [
         (advantage, f"{BY_KEY[key].title}: {figure}")
         for key, result in results.items()

@@ -11,9 +11,11 @@ from typing import Final
 from benchmarks.row import Row
 from benchmarks.rows import (
     bucket,
+    cliffs,
     costs,
     django,
     dramatiq,
+    everyday,
     latency,
     migration,
     queues,
@@ -52,6 +54,19 @@ COMPARISON: Final = (
     Row("controller-failover", "kill -9 of the active controller", recovery.controller_failover, 3),
     Row("many-partitions", "create, fail over and restart 5,000 partitions", recovery.many_partitions, 3, alone=True),
 )
+EVERYDAY: Final = (
+    Row("compressed", "check a compressed record with a key", everyday.compressed, 1),
+    Row("one-by-one", "one record for one consumer", everyday.one_by_one, 1),
+    Row("fan-out", "one record for 30 consumers", everyday.fan_out, 1),
+    Row("wide-consumer", "one record for a consumer of 200 partitions", everyday.wide_consumer, 1),
+    Row("commits", "commit 12 partitions", everyday.commits, 1),
+    Row("small-transactions", "a transaction of two records and an offset", everyday.small_transactions, 1),
+    Row("monitoring", "metadata, end offsets and commits of 500 partitions", everyday.monitoring, 1),
+    Row("short-lived", "a client that sends one record and ends", everyday.short_lived, 1),
+    # These come last, because they make the cleaner look for work more often.
+    Row("compaction", "compact a record", everyday.compaction, 1),
+    Row("beside-compaction", "write beside a compaction", everyday.beside_compaction, 1),
+)
 SHARE: Final = (
     Row("share-1", "a share group, one broker", queues.share_group, 1, warm=True, alone=True),
     Row("share-3", "a share group, three brokers", queues.share_group, 3, warm=True, alone=True),
@@ -82,6 +97,7 @@ TABLES: Final = (
 )
 ROWS: Final = (
     *COMPARISON,
+    *EVERYDAY,
     *SHARE,
     _klamm_only("sdk-consumer", "the SDK's consumer beside confluent-kafka", throughput.sdk_consumer, 1, alone=True),
     _klamm_only("typed", "pydantic events, beside confluent-kafka", typed_events.beside_confluent, 0),
@@ -96,6 +112,7 @@ ROWS: Final = (
     _klamm_only("json-scans", "scans of bad records, and of Connect's JSON", sink.json_scans, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
+    _klamm_only("cliffs", "unusual sizes, and how long other clients wait", cliffs.cliffs, 0),
     *TABLES,
     *BUCKET,
     *COSTS,
@@ -104,11 +121,20 @@ ROWS: Final = (
 BY_KEY: Final = {row.key: row for row in ROWS}
 SETS: Final = {
     "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk"),
-    "page": (*(row.key for row in COMPARISON), "share-3", "catch-up", "dramatiq", "migrate", "scan", "write"),
+    "page": (
+        *(row.key for row in COMPARISON + EVERYDAY),
+        "share-3",
+        "catch-up",
+        "dramatiq",
+        "migrate",
+        "scan",
+        "write",
+    ),
     **{
         name: tuple(row.key for row in rows)
         for name, rows in {
             "comparison": COMPARISON,
+            "everyday": EVERYDAY,
             "share": SHARE,
             "tables": TABLES,
             "bucket": BUCKET,
