@@ -241,13 +241,14 @@ def _split_version(metadata: Json | None) -> tuple[Json | None, str | None]:
 def _find(state: State, answers: Answers, submission: Submission, versions: list[Version]) -> Version | None:
     """Returns the version that has the schema: a live one, with the very same metadata, the last one, in this order.
 
-    A text that was served is found without parsing it. After a contract has ended, versions without rules come first.
+    A text that was served is found without parsing it. After a contract has ended, versions without rules come first,
+    because writers would refuse the others.
     """
     live = [version for version in versions if not version.deleted]
     if any(map(_has_rules, live)) and not _has_rules(live[-1]) and submission.content.rule_set is None:
         without_rules = [version for version in live if not _has_rules(version)]
-        if found := _find(state, answers, submission, without_rules):
-            return found
+        if match := _find(state, answers, submission, without_rules):
+            return match
     wanted = submission.content
     plain, number = _split_version(wanted.metadata)
     metadata = (plain, _configured(state, submission.subject, plain))

@@ -224,7 +224,7 @@ def test_asyncio_looks_up_each_schema_once_and_in_a_thread(klamm: Kit) -> None:
             assert job.value == ORDER
 
     asyncio.run(main())
-    assert len(lookup_threads) == 3
+    assert len(lookup_threads) == 4  # the value's schema for each client, and the rules of the key's subject
     assert threading.current_thread() not in lookup_threads
 
 
