@@ -74,14 +74,20 @@ class Reader:
         self.process.wait()
         self.start()
 
+    def printed(self) -> list[str]:
+        return self._output.read_text().splitlines()
+
     def missing(self, values: list[str]) -> set[str]:
-        return set(values) - set(self._output.read_text().splitlines())
+        return set(values) - set(self.printed())
+
+    def wait_for_exit_or(self, value: str) -> None:
+        def has_finished() -> bool:
+            return value in self.printed() or self.process.poll() is not None
+
+        self._cluster.wait_until(has_finished, timeout_s=WAIT_S, what=f"{self.library} reads {value}")
 
     def expect(self, values: list[str]) -> None:
-        def has_finished() -> bool:
-            return values[-1] not in self.missing(values) or self.process.poll() is not None
-
-        self._cluster.wait_until(has_finished, timeout_s=WAIT_S, what=f"{self.library} reads {values[-1]}")
+        self.wait_for_exit_or(values[-1])
         assert not self.missing(values), self.library
 
     def restart_after_failure(self, error: str) -> None:
@@ -246,8 +252,14 @@ def test_rule_51_consumers_of_all_libraries_skip_nothing_in_another_cluster(
         new = send_new_records_and_resume(successor, readers, is_restarted=is_restarted)
         for reader in readers:
             if reader.library == "sdk" and not is_restarted:
-                reader.restart_after_failure("OffsetOutOfRangeError")
-            reader.expect(new)
+                # If it loses its partitions before a poll has raised the error, it continues at its commits by itself.
+                reader.wait_for_exit_or(new[-1])
+                if reader.missing(new):
+                    reader.restart_after_failure("OffsetOutOfRangeError")
+                reader.expect(new)
+                assert reader.printed().count("kept 0") == 1
+            else:
+                reader.expect(new)
         wait_for_commits(successor)
 
 

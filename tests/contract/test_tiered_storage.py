@@ -44,6 +44,7 @@ from harness.waiting import wait_for
 from kafka import KafkaConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ErrorCode
+from klamm.proto.records.batch import parse_header
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
 full: Final = pytest.mark.full
@@ -144,10 +145,15 @@ def test_a_tiered_topic_refuses_changes_that_would_lose_its_history(history: Top
 # --- offsets -------------------------------------------------------------------------------------------------------
 
 
+def first_epoch(topic: Topic) -> int:
+    """Returns the leader epoch in the first batch. Klamm begins above 0 if an earlier test has deleted a topic."""
+    return parse_header(topic.fetch(0).records).partition_leader_epoch
+
+
 def test_special_offsets(history: Topic) -> None:
     found = [history.list_offset(each) for each in EDGES]
     assert [each.offset for each in found] == [0, 300, 299, 300, 350]
-    assert {(each.timestamp, each.leader_epoch) for each in found[:-1]} == {(-1, 0)}
+    assert {(each.timestamp, each.leader_epoch) for each in found[:-1]} == {(-1, first_epoch(history))}
     for timestamp, since in ((EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING, 11)):
         codes = [history.list_offset(timestamp, version=each).error_code for each in (since - 1, since)]
         assert codes == [ErrorCode.UNSUPPORTED_VERSION, 0]
@@ -164,7 +170,8 @@ def test_special_offsets_while_nothing_is_uploaded(system: System, name: str) ->
 def test_look_ups_by_time(history: Topic) -> None:
     times = [0, time_of(3), time_of(99) + 1, time_of(151), time_of(320), time_of(152) + 1]
     assert history.offsets(*times) == [0, 3, 100, 151, 152, -1]
-    assert (found := history.list_offset(time_of(7) - 1)).timestamp == time_of(7) and found.leader_epoch == 0
+    listed = history.list_offset(time_of(7) - 1)
+    assert (listed.timestamp, listed.leader_epoch) == (time_of(7), first_epoch(history))
 
 
 def test_the_largest_timestamp_may_be_in_the_bucket(local: LocalCluster, history: Topic) -> None:
