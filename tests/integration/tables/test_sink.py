@@ -7,7 +7,6 @@ import inspect
 import os
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -334,8 +333,8 @@ def test_a_partition_that_a_restore_has_lost_stops_the_sink(
     topic: Topic, tmp_path: Path, is_added_before: bool
 ) -> None:
     def klamm(*arguments: str) -> None:
-        command = [Path(sys.executable).with_name("klamm"), *arguments]
-        subprocess.run(command, env=os.environ | {"KLAMM_BOOTSTRAP_SERVERS": topic.servers}, check=True)
+        done = run_klamm(*arguments, "--bootstrap-servers", topic.servers, is_known=True)
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def add_partition(*values: bytes) -> None:
         klamm("topics", "alter", "orders", "--partitions", "3")
