@@ -66,7 +66,6 @@ from .group_request import (
 )
 from .group_settings import SettingsOfGroups
 from .join_queue import JoinQueue
-from .modern.membership import JOIN_EPOCH
 from .modern.succession import IsConnected
 from .modern.topics_view import ImageTopics
 from .offset_removal import OffsetRemoval
@@ -246,9 +245,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
             return ConsumerGroupHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
-        if request.member_epoch <= JOIN_EPOCH:  # a leave must not overtake its join
-            await self._joins.wait(request.group_id)
-        shard = self._shard(request.group_id)
+        async with self._joins.turn(request.group_id, request.member_epoch):
+            shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
         lookup = group_for_heartbeat(shard, request)
@@ -288,7 +286,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ShareHeartbeatResult(shard, shard.message)
-        return await share_heartbeat(shard, self.share_state, request)
+        return await share_heartbeat(shard, self.share_state, self._joins, request)
 
     async def share_group_describe(self, group_ids: Sequence[str]) -> list[DescribedShareGroup]:
         async def describe(group_id: str) -> DescribedShareGroup:
@@ -302,7 +300,9 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- streams groups (KIP-1071) ---
 
     async def streams_group_heartbeat(self, request: StreamsHeartbeatRequest) -> StreamsHeartbeatResult:
-        return await streams_lookup.heartbeat(self._shard_of_group(request.group_id), request)
+        async with self._joins.turn(request.group_id, request.member_epoch):
+            shard = self._shard_of_group(request.group_id)
+        return await streams_lookup.heartbeat(shard, request)
 
     async def streams_group_describe(self, group_ids: Sequence[str]) -> list[DescribedStreamsGroup]:
         return await ask_each(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ...proto.errors import ErrorCode
 from ..coordination.append_errors import error_of_append
+from .join_queue import JoinQueue
 from .modern.membership import JOIN_EPOCH, LEAVE_EPOCH, Refused
 from .shard import NO_ROOM, GroupEntry, GroupShard
 from .share.group import ShareGroup
@@ -36,7 +37,7 @@ def find_share_group(
 
 
 async def share_heartbeat(
-    shard: GroupShard, keeper: StateKeeper, request: ShareHeartbeatRequest
+    shard: GroupShard, keeper: StateKeeper, joins: JoinQueue, request: ShareHeartbeatRequest
 ) -> ShareHeartbeatResult:
     """Serves ShareGroupHeartbeat.
 
@@ -46,7 +47,11 @@ async def share_heartbeat(
     if refusal := check_request(request):
         return ShareHeartbeatResult(*refusal)
     names = () if request.member_epoch == LEAVE_EPOCH else request.subscribed_topic_names or ()
-    starts = await keeper.look_up_starts(shard, request.group_id, names) if names else NO_STARTS
+    # The look-up is part of the turn, so that the members behind the first need not ask the same leaders again.
+    async with joins.turn(request.group_id, request.member_epoch):
+        if error := shard.check():
+            return ShareHeartbeatResult(error, error.message)
+        starts = await keeper.look_up_starts(shard, request.group_id, names) if names else NO_STARTS
     if error := shard.check():
         return ShareHeartbeatResult(error, error.message)
     entry_and_group = find_share_group(

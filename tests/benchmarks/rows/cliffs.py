@@ -51,7 +51,7 @@ def cliffs(work: Work) -> Iterator[Sample]:
     size first. Another client sends a request every 20 ms, and its longest wait is the stall."""
     probes = (
         (_commits, 1_000_000, SETTINGS),
-        (_groups, 500, SETTINGS),
+        (_groups, 500, {**SETTINGS, "group.share.max.size": "500"}),
         (_acls, 10_000, AUTHORIZER),
         (_unclean_start, SEGMENT_BATCHES, SETTINGS),
         (_recompression, 1_000_000, SETTINGS),
@@ -102,6 +102,10 @@ def _groups(work: Work, size: int) -> list[Sample]:
             _form_consumer_group(members, partitions * len(topics), subscribed_topic_names=topics)
         with _measured(work, f"{size:,} KIP-848 members with a pattern", samples):
             _form_consumer_group(members, partitions * len(topics), subscribed_topic_regex="events-.*")
+        with _measured(work, f"{size:,} share members", samples):
+            _join_and_leave(members, "share_group_heartbeat", 1, {"subscribed_topic_names": topics})
+        with _measured(work, f"{size:,} streams members", samples):
+            _join_and_leave_streams_group(members, topics)
     return samples
 
 
@@ -160,6 +164,35 @@ def _form_consumer_group(members: Sequence[socket.socket], partitions: int, **su
 
     loads.wait_until(heartbeats_show_balance, what="an even assignment", poll_s=0.5)
     _check(_call_all(members, api, 1, [{**state, **unchanged, "member_epoch": -1} for state in states]))
+
+
+def _join_and_leave_streams_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
+    api = "streams_group_heartbeat"
+    stateless = dict.fromkeys(("state_changelog_topics", "repartition_source_topics", "copartition_groups"), ())
+    subtopologies = tuple(
+        part(api, 0, "Subtopology", subtopology_id=topic, source_topics=(topic,), **stateless) for topic in topics
+    )
+    join = {
+        "topology": part(api, 0, "Topology", epoch=0, subtopologies=subtopologies),
+        "process_id": "process",
+        "rebalance_timeout": TIMEOUT,
+    }
+    common = {
+        "endpoint_information_epoch": 0,
+        **dict.fromkeys(("active_tasks", "standby_tasks", "warmup_tasks"), ()),
+        **dict.fromkeys(("client_tags", "task_offsets", "task_end_offsets")),
+    }
+    _join_and_leave(members, api, 0, join, **common)
+
+
+def _join_and_leave(
+    members: Sequence[socket.socket], api: str, version: int, join: Mapping[str, object], **common: object
+) -> None:
+    """All members join a new group at once, with the fields in `join`. Then they leave at once."""
+    group = uuid.uuid4().hex
+    requests = [{"group_id": group, "member_id": uuid.uuid4().hex, **common} for _ in members]
+    _check(_call_all(members, api, version, [{**request, **join, "member_epoch": 0} for request in requests]))
+    _check(_call_all(members, api, version, [{**request, "member_epoch": -1} for request in requests]))
 
 
 def _acls(work: Work, count: int) -> list[Sample]:

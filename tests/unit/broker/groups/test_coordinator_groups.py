@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from harness import consumer_groups
+from harness import consumer_groups, streams_groups
 from harness.coordinator import CoordinatorUnderTest, commit_request, fetch_request, join_request, sync_request
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
@@ -21,6 +21,7 @@ from klamm.broker.coordination.loader import load
 from klamm.broker.coordination.replay import LogRecord
 from klamm.broker.coordination.shard import ShardState
 from klamm.broker.coordination.state_topic import StateTopic
+from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import (
     ConsumerGroupHeartbeatRequest,
@@ -41,6 +42,7 @@ from klamm.broker.groups.records import (
     offset_record,
 )
 from klamm.broker.groups.shard import GroupShard
+from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -626,13 +628,21 @@ def test_others_have_their_turn_while_many_groups_are_described() -> None:
     run(scenario)
 
 
-def test_members_that_join_together_do_not_block_other_groups() -> None:
+async def join_group_of(kind: GroupType, coordinator: GroupCoordinator, group_id: str, member_id: str) -> Any:
+    if kind is GroupType.CONSUMER:
+        return await coordinator.consumer_group_heartbeat(consumer_heartbeat(group_id, member_id, 0))
+    if kind is GroupType.SHARE:
+        return await coordinator.share_heartbeat(ShareHeartbeatRequest(group_id, member_id, 0, ("missing",)))
+    return await coordinator.streams_group_heartbeat(replace(streams_groups.join_request(member_id), group_id=group_id))
+
+
+@pytest.mark.parametrize("kind", [GroupType.CONSUMER, GroupType.SHARE, GroupType.STREAMS])
+def test_members_that_join_together_do_not_block_other_groups(kind: GroupType) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         answered = []
 
         async def join(group_id: str, member_id: str) -> None:
-            request = consumer_heartbeat(group_id, member_id, 0, subscribed_topic_names=("t",))
-            result = await under_test.coordinator.consumer_group_heartbeat(request)
+            result = await join_group_of(kind, under_test.coordinator, group_id, member_id)
             assert result.error is ErrorCode.NONE
             answered.append(member_id)
 

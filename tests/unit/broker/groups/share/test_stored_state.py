@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -588,3 +589,14 @@ def test_a_group_with_more_partitions_than_a_batch_holds_is_created_and_deleted(
         assert world.records() == 0
 
     run(scenario, partitions=200)
+
+
+def test_members_that_join_together_ask_each_leader_once() -> None:
+    async def scenario(world: World) -> None:
+        requests = [ShareHeartbeatRequest("crowd", f"member-{number}", 0, ("t",)) for number in range(20)]
+        results = await asyncio.gather(*map(world.coordinator.share_heartbeat, requests))
+        assert {result.error for result in results} == {NONE}
+        asked = Counter(request.partition for request in world.leader.asked)
+        assert set(asked.values()) == {1}
+
+    run(scenario)
