@@ -94,7 +94,7 @@ class AppendQueue:
         queue = self._queue
         limit = min(_BATCH_BYTES, self._log.max_batch_bytes)
         writes = [queue.popleft()]
-        if writes[0].producer is not None:
+        if not queue or writes[0].producer is not None:
             return writes
         size = batch_size_bytes(writes[0].records)
         while queue and queue[0].producer is None and (size := size + batch_size_bytes(queue[0].records)) <= limit:

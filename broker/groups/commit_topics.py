@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 from ...cluster.clock import Clock
@@ -142,7 +141,7 @@ class CommitTopics:
         if not self._has_made_up_epoch(offset):
             return offset
         # client case: leader-epoch-0
-        return replace(offset, leader_epoch=None)
+        return offset._replace(leader_epoch=None)
 
     def _has_made_up_epoch(self, offset: OffsetToCommit) -> bool:
         if not self._precedes_topic(offset):

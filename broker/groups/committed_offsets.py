@@ -84,7 +84,7 @@ class CommittedOffsets:
 
     def load(self, key: OffsetKey, value: OffsetValue | None) -> None:
         """Takes up a record of the log. The coordinator serves only once all that it loaded is committed."""
-        self._commit(key, value)
+        self._commit(key.group, _topic_partition(key), value)
 
     def load_waiting(self, producer_id: ProducerId, key: OffsetKey, position: int, value: OffsetValue) -> None:
         """Takes up a record of a transaction that has not ended in the log. `position` is its offset."""
@@ -143,28 +143,28 @@ class CommittedOffsets:
         while pending and pending[0][0] <= high_watermark:
             end_offset, changes = pending.popleft()
             for key, value in changes:
-                self._commit(key, value)
-                self._settle(key, end_offset)
+                topic_partition = _topic_partition(key)
+                self._commit(key.group, topic_partition, value)
+                self._settle(key.group, topic_partition, end_offset)
 
-    def _commit(self, key: OffsetKey, value: OffsetValue | None) -> None:
-        offsets = self._committed.get(key.group)
+    def _commit(self, group_id: str, topic_partition: TopicPartition, value: OffsetValue | None) -> None:
+        offsets = self._committed.get(group_id)
         if value is not None:
             if offsets is None:
-                offsets = self._committed[key.group] = {}
-            offsets[_topic_partition(key)] = value
+                offsets = self._committed[group_id] = {}
+            offsets[topic_partition] = value
         elif offsets is not None:
-            offsets.pop(_topic_partition(key), None)
+            offsets.pop(topic_partition, None)
             if not offsets:
-                del self._committed[key.group]
+                del self._committed[group_id]
 
-    def _settle(self, key: OffsetKey, end_offset: Offset) -> None:
-        newest = self._newest.get(key.group)
-        topic_partition = _topic_partition(key)
+    def _settle(self, group_id: str, topic_partition: TopicPartition, end_offset: Offset) -> None:
+        newest = self._newest.get(group_id)
         if newest is None or topic_partition not in newest or newest[topic_partition][0] > end_offset:
             return
         del newest[topic_partition]
         if not newest:
-            del self._newest[key.group]
+            del self._newest[group_id]
 
     # --- views ---
 

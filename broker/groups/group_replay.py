@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 from ...proto.kafka_types import WireError
 from ...proto.records.transaction_marker import TransactionMarker
@@ -115,7 +114,7 @@ class GroupReplay(TransactionalReplay):
             return None
         if value.topic_id is None:
             # An offset with its own expiry time has no topic id. It counts for the topic that has the name now.
-            value = replace(value, topic_id=self._topics.id_of(key.topic))
+            value = value._replace(topic_id=self._topics.id_of(key.topic))
         return key, value
 
     def groups(self) -> Iterator[Group]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...proto.identifiers import NONE_ID, LeaderEpoch, Offset, TopicId
 from ...proto.kafka_types import WireError, WireReader, encoded_count, encoded_nullable_string, encoded_string
@@ -49,8 +49,7 @@ _TIMEOUTS: Final = struct.Struct(">ii")
 _TIMES: Final = struct.Struct(">qq")  # of the commit and the expiry
 
 
-@dataclass(frozen=True, slots=True)
-class OffsetKey:
+class OffsetKey(NamedTuple):
     """Key of a committed offset."""
 
     group: str
@@ -65,8 +64,7 @@ class GroupMetadataKey:
     group: str
 
 
-@dataclass(frozen=True, slots=True)
-class OffsetValue:
+class OffsetValue(NamedTuple):
     """A committed offset; times are wall clock, ms."""
 
     offset: Offset

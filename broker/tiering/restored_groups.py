@@ -74,5 +74,5 @@ def _change_of(key: bytes, value: bytes, image: MetadataImage, now_ms: int) -> S
         commit = parse_offset_value(value)
         offset = past_last_gap(commit.offset, image.offset_gaps(name.topic, name.partition))
         if offset != commit.offset:
-            return offset_record(name, replace(commit, offset=Offset(offset), leader_epoch=None))
+            return offset_record(name, commit._replace(offset=Offset(offset), leader_epoch=None))
     return None

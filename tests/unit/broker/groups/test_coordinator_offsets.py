@@ -603,7 +603,7 @@ def test_a_commit_by_name_for_a_topic_that_was_created_again_does_not_count_for_
         await create_again(under_test, first_epoch=3)
         request = commit_request("g", {("t", 0): 100, ("t", 1): 5, ("t", 2): 7, ("t", 3): 1}, **member)
         epochs = (LeaderEpoch(2), LeaderEpoch(3), None, None)
-        offsets = (replace(offset, leader_epoch=epoch) for offset, epoch in zip(request.offsets, epochs, strict=True))
+        offsets = (offset._replace(leader_epoch=epoch) for offset, epoch in zip(request.offsets, epochs, strict=True))
         result = await under_test.coordinator.commit_offsets(replace(request, offsets=tuple(offsets)))
         assert result.errors == (ErrorCode.OFFSET_OUT_OF_RANGE, NONE, NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         assert await committed(under_test) == {("t", 1): 5, ("t", 2): 7}
@@ -614,7 +614,7 @@ def test_a_commit_by_name_for_a_topic_that_was_created_again_does_not_count_for_
 def read_in_epoch(request: OffsetCommitRequest, epoch: int) -> OffsetCommitRequest:
     """As a consumer commits that has read its last record in this leader epoch."""
     leader_epoch = LeaderEpoch(epoch)
-    return replace(request, offsets=tuple(replace(offset, leader_epoch=leader_epoch) for offset in request.offsets))
+    return replace(request, offsets=tuple(offset._replace(leader_epoch=leader_epoch) for offset in request.offsets))
 
 
 @pytest.mark.parametrize("delay_s", [0.05, None])
@@ -859,7 +859,7 @@ def test_a_commit_for_a_topic_id_is_not_taken_for_another_topic_of_the_name() ->
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         request = commit_request("g", {("t", 0): 1, ("u", 0): 2})
         ids = [under_test.image.topics["t"].topic_id, TopicId(int=77)]
-        offsets = tuple(replace(offset, topic_id=each) for offset, each in zip(request.offsets, ids, strict=True))
+        offsets = tuple(offset._replace(topic_id=each) for offset, each in zip(request.offsets, ids, strict=True))
         result = await under_test.coordinator.commit_offsets(replace(request, offsets=offsets))
         assert result.errors == (NONE, ErrorCode.UNKNOWN_TOPIC_ID)
         assert await committed(under_test) == {("t", 0): 1}

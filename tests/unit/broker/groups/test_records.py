@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -54,6 +53,7 @@ OFFSETS = st.builds(
     leader_epoch=st.none() | st.integers(0, 2**31 - 1).map(LeaderEpoch),
     metadata=TEXT,
     commit_timestamp_ms=INT64,
+    expire_timestamp_ms=st.none(),  # its format has no leader epoch, and a test of its own
     topic_id=st.none() | st.uuids(),
 )
 
@@ -66,7 +66,7 @@ def test_offset_is_written_in_key_version_1_and_value_version_3() -> None:
     head = b"\x00\x03" + struct.pack(">qi", 7, 2) + b"\x00\x01m" + struct.pack(">q", 99)
     assert record.value == head
     topic_id = TopicId(int=2**127 + 5)
-    record = offset_record(KEY, replace(value, topic_id=topic_id))
+    record = offset_record(KEY, value._replace(topic_id=topic_id))
     assert record.value == head + topic_id.bytes
 
 
