@@ -24,7 +24,7 @@ SWITCHES: Final = {
         "ErrorCode.NONE, member.member_id, self.generation_id, self.protocol_type, protocol_name=name",
         "ErrorCode.REBALANCE_IN_PROGRESS, member.member_id",
     ),
-    "leader-epoch-0": ("return replace(offset, leader_epoch=None)", "return offset"),
+    "leader-epoch-0": ("return offset._replace(leader_epoch=None)", "return offset"),
     "aliases-before-partitions": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "topic-of-alias": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
