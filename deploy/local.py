@@ -378,7 +378,7 @@ class LocalCluster:
     def cut_off(self, node: int | str) -> None:
         """Separates a node from all others, as if the network between them were broken. It runs, and clients reach it.
 
-        :raises NodeStateError: it is not running, or the nodes use TCP
+        :raises NodeStateError: it is not running or does not respond, or the nodes use TCP
         """
         self._processes.cut_off(self._layout.node(node))
 

@@ -165,7 +165,6 @@ class Interruption(Fault):
 
     def _lose_broker(self, request: SeenRequest) -> None:
         self._client.cluster.cut_off(request.broker)
-        self._control.requests()  # a round trip: the broker has now handled the signal that closes its connections
         self.release()
         if request.acks in (0, 1):  # without the others, it never answers acks=all
             poll(

@@ -19,6 +19,8 @@ from typing import Final
 
 SEND_BUFFER_BYTES: Final = 1024 * 1024
 """The kernel may allow less (net.core.wmem_max)."""
+CLOSING_FILE: Final = "closing"
+"""Whoever asks a node to close its connections creates this file beside its sockets. The node deletes it afterwards."""
 if sys.platform == "linux":
     _PEER_PID: Final = (socket.SOL_SOCKET, socket.SO_PEERCRED)  # the pid comes first, then user and group
 else:
@@ -44,6 +46,12 @@ def widen_local_sockets() -> None:
     megabyte, both sides would wait for each other many times for each of them. TCP enlarges its buffers by itself.
     """
     _with_each(lambda connection: connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES))
+
+
+def cut_self_off(socket_dir: Path) -> None:
+    """Closes this node's connections to the others, and confirms that. `socket_dir` is its own directory."""
+    close_connections_to_nodes(socket_dir.parent)
+    (socket_dir / CLOSING_FILE).unlink(missing_ok=True)
 
 
 def close_connections_to_nodes(folder: Path) -> None:

@@ -25,7 +25,7 @@ from typing import Any, Final, Protocol, TypeVar
 from ... import __version__
 from ...proto.build_info import BUILD, VERSION_LINE
 from ...proto.errors import KafkaConfigurationError
-from ...transport.local_sockets import close_connections_to_nodes
+from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
 from ..settings.config_errors import PROTECTS_NOTHING
@@ -170,7 +170,7 @@ async def serve(
         loop.add_signal_handler(number, node.request_stop)
     loop.add_signal_handler(signal.SIGUSR1, log_census)
     if config.network.socket_dir is not None:
-        loop.add_signal_handler(signal.SIGUSR2, close_connections_to_nodes, config.network.socket_dir.parent)
+        loop.add_signal_handler(signal.SIGUSR2, cut_self_off, config.network.socket_dir)
     if not os.isatty(0):  # on a terminal, this signal means that the terminal was closed
         loop.add_signal_handler(signal.SIGHUP, loop.run_in_executor, None, look_at_all)
     tasks = [

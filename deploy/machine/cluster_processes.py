@@ -200,7 +200,7 @@ class ClusterProcesses:
     def cut_off(self, spec: NodeSpec) -> None:
         """Separates the node from all others, as if the network between them were broken. Clients still reach it.
 
-        :raises NodeStateError: it is not running, or is cut off already
+        :raises NodeStateError: it is not running, does not respond, or is cut off already
         """
         if spec.role == REGISTRY:
             raise NodeStateError(f"{spec.name} is a client of the brokers and cannot be cut off; pause or kill it")

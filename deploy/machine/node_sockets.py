@@ -4,6 +4,7 @@
     sockets/9192                 a link to it, for commands such as `klamm status`
     sockets/broker-2/9192        a link to that one: how broker-2 finds broker-1
     sockets/broker-1/cut-off     exists while broker-1 is cut off
+    sockets/broker-1/closing     exists until broker-1 has closed its connections
 
 A node looks for others only in its own directory. To cut it off, the links from and to it are removed, and then it is
 told to close its connections. It goes on running, and its clients still reach it, because they use TCP.
@@ -16,15 +17,19 @@ import errno
 import os
 import signal
 import socket
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from ...transport.local_sockets import CLOSING_FILE
 from ...transport.node_network import NodeNetwork, SocketDirectoryError, make_private
 from .errors import ClusterStateError, NodeStateError
 from .layout import ClusterLayout, NodeSpec, directory_of
 
 _MARK: Final = "cut-off"
+_CLOSING_SECONDS_MAX: Final = 30
+_POLL_SECONDS: Final = 0.005
 
 
 def connect(layout: ClusterLayout, specs: Sequence[NodeSpec]) -> None:
@@ -50,9 +55,9 @@ def connect(layout: ClusterLayout, specs: Sequence[NodeSpec]) -> None:
 
 
 def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
-    """Separates the process of a node from those of all others.
+    """Separates the process of a node from those of all others, and returns when its connections to them are closed.
 
-    :raises NodeStateError: it cannot be cut off
+    :raises NodeStateError: it cannot be cut off, or does not respond
     """
     shared = layout.network.socket_dir
     own = None if shared is None else directory_of(shared, spec.process)
@@ -65,7 +70,18 @@ def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
         raise NodeStateError(f"{spec.process} cannot be cut off, because it is still starting")
     (own / _MARK).touch()
     _link_all(layout, shared)
+    _close_connections(spec, pid, own / CLOSING_FILE)
+
+
+def _close_connections(spec: NodeSpec, pid: int, closing_file: Path) -> None:
+    """Tells the node to close its connections, and waits for it. Until then, it could still replicate records."""
+    closing_file.touch()
     os.kill(pid, signal.SIGUSR2)
+    deadline = time.monotonic() + _CLOSING_SECONDS_MAX
+    while closing_file.exists():
+        if time.monotonic() > deadline:
+            raise NodeStateError(f"{spec.process} does not respond, and may still have connections; restart it")
+        time.sleep(_POLL_SECONDS)
 
 
 def is_cut_off(layout: ClusterLayout, spec: NodeSpec) -> bool:
@@ -84,7 +100,8 @@ def remove_sockets(network: NodeNetwork) -> None:
     for folder in (*(path for path in socket_dir.iterdir() if path.is_dir() and not path.is_symlink()), socket_dir):
         with contextlib.suppress(OSError):  # it has other files, or another process removes it at the same time
             for path in folder.iterdir():
-                if path.is_socket() or path.is_symlink() or path.name == _MARK or path.name.startswith(ADVANCES_FILE):
+                is_own_file = path.name in (_MARK, CLOSING_FILE) or path.name.startswith(ADVANCES_FILE)
+                if path.is_socket() or path.is_symlink() or is_own_file:
                     path.unlink()
             folder.rmdir()
 

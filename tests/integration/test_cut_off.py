@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -18,7 +19,7 @@ from klamm.proto.errors import KafkaError
 pytestmark = pytest.mark.integration
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
     with LocalCluster(brokers=3, controllers=3, combined=True) as cluster:
         yield cluster
@@ -52,6 +53,16 @@ def test_rule_10_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(c
         consumer.assign([TopicPartition("letters", 0)])
         consumer.seek_to_beginning()
         assert [next(consumer).value for _ in range(3)] == [b"before", b"during", b"after"]
+
+
+def test_the_connections_of_a_node_are_closed_when_cut_off_returns(cluster: LocalCluster) -> None:
+    """Otherwise a leader could still replicate and acknowledge the next record."""
+    with socket.socket(socket.AF_UNIX) as peer:
+        peer.connect(str(cluster.layout.network.socket_path(cluster.layout.node(1).port)))
+        assert peer.recv(1_000)  # gRPC's greeting shows that the node has accepted the connection
+        cluster.cut_off(1)
+        with pytest.raises(BrokenPipeError):
+            peer.send(b"P")
 
 
 def _isr(cluster: LocalCluster) -> set[int]:
