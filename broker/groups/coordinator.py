@@ -245,8 +245,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
             return ConsumerGroupHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
-        async with self._joins.turn(request.group_id, request.member_epoch):
-            shard = self._shard(request.group_id)
+        await self._joins.wait(request.group_id, request.member_epoch)
+        shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
         lookup = group_for_heartbeat(shard, request)
@@ -300,9 +300,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- streams groups (KIP-1071) ---
 
     async def streams_group_heartbeat(self, request: StreamsHeartbeatRequest) -> StreamsHeartbeatResult:
-        async with self._joins.turn(request.group_id, request.member_epoch):
-            shard = self._shard_of_group(request.group_id)
-        return await streams_lookup.heartbeat(shard, request)
+        await self._joins.wait(request.group_id, request.member_epoch)
+        return await streams_lookup.heartbeat(self._shard_of_group(request.group_id), request)
 
     async def streams_group_describe(self, group_ids: Sequence[str]) -> list[DescribedStreamsGroup]:
         return await ask_each(

@@ -1,4 +1,4 @@
-"""Lets the members of a consumer, share or streams group join one at a time, and other clients be served in between.
+"""Lets the members of a consumer, share or streams group join one at a time, so that other clients get their turn.
 
 Each join computes a new assignment for the whole group, which takes milliseconds in a large one. When hundreds of
 members start together, their requests would otherwise all be decided in one iteration of the event loop.
@@ -19,20 +19,35 @@ class JoinQueue:
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # only those in use, by group id
+        self._first_done: dict[str, asyncio.Event] = {}  # by group id
 
-    @asynccontextmanager
-    async def turn(self, group_id: str, member_epoch: int) -> AsyncIterator[None]:
-        """Waits for a heartbeat's turn, which lasts through the block and until the caller next awaits something.
-
-        Only joins and leaves wait. A leave does so that it cannot overtake its join.
-        """
-        if member_epoch > JOIN_EPOCH:
-            yield
+    async def wait(self, group_id: str, member_epoch: int) -> None:
+        """Returns when the caller may decide its heartbeat, which is at once if no other member is joining."""
+        if not _is_queued(member_epoch):
             return
         lock = self._locks.setdefault(group_id, asyncio.Lock())
-        loop = asyncio.get_running_loop()
         await lock.acquire()
-        try:
+        asyncio.get_running_loop().call_soon(lock.release)
+
+    @asynccontextmanager
+    async def first_alone(self, group_id: str, member_epoch: int) -> AsyncIterator[None]:
+        """Lets the first of several joins run the block alone, because its work usually serves the others too.
+
+        The others then run it concurrently, so that their delays do not add up.
+        """
+        if not _is_queued(member_epoch):
             yield
-        finally:
-            loop.call_soon(lock.release)
+        elif group_id in self._first_done:
+            await self._first_done[group_id].wait()
+            yield
+        else:
+            self._first_done[group_id] = asyncio.Event()
+            try:
+                yield
+            finally:
+                self._first_done.pop(group_id).set()
+
+
+def _is_queued(member_epoch: int) -> bool:
+    """Returns True for a join, and for a leave, which would otherwise overtake its join."""
+    return member_epoch <= JOIN_EPOCH

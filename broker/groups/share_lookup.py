@@ -47,8 +47,9 @@ async def share_heartbeat(
     if refusal := check_request(request):
         return ShareHeartbeatResult(*refusal)
     names = () if request.member_epoch == LEAVE_EPOCH else request.subscribed_topic_names or ()
-    # The look-up is part of the turn, so that the members behind the first need not ask the same leaders again.
-    async with joins.turn(request.group_id, request.member_epoch):
+    # Once the first member has stored the starts, those behind it need not ask the same leaders again.
+    async with joins.first_alone(request.group_id, request.member_epoch):
+        await joins.wait(request.group_id, request.member_epoch)
         if error := shard.check():
             return ShareHeartbeatResult(error, error.message)
         starts = await keeper.look_up_starts(shard, request.group_id, names) if names else NO_STARTS

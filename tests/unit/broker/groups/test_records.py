@@ -53,7 +53,7 @@ OFFSETS = st.builds(
     leader_epoch=st.none() | st.integers(0, 2**31 - 1).map(LeaderEpoch),
     metadata=TEXT,
     commit_timestamp_ms=INT64,
-    expire_timestamp_ms=st.none(),  # its format has no leader epoch, and a test of its own
+    expire_timestamp_ms=st.none(),  # an offset with an expiry time loses its leader epoch, and is tested apart
     topic_id=st.none() | st.uuids(),
 )
 

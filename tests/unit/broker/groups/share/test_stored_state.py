@@ -600,3 +600,20 @@ def test_members_that_join_together_ask_each_leader_once() -> None:
         assert set(asked.values()) == {1}
 
     run(scenario)
+
+
+def test_slow_look_ups_of_refused_members_do_not_add_up() -> None:
+    async def scenario(world: World) -> None:
+        await world.joined("classic")
+        world.leader.error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+        async def virtual_ms_for(count: int) -> int:
+            began_ms = world.clock.monotonic_ms()
+            requests = [ShareHeartbeatRequest("classic", f"member-{number}", 0, ("t",)) for number in range(count)]
+            results = await asyncio.gather(*map(world.coordinator.share_heartbeat, requests))
+            assert {result.error for result in results} == {ErrorCode.GROUP_ID_NOT_FOUND}
+            return world.clock.monotonic_ms() - began_ms
+
+        assert await virtual_ms_for(5) < 3 * await virtual_ms_for(1)
+
+    run(scenario)
