@@ -20,7 +20,7 @@ from typing import Final
 SEND_BUFFER_BYTES: Final = 1024 * 1024
 """The kernel may allow less (net.core.wmem_max)."""
 CLOSING_FILE: Final = "closing"
-"""Whoever asks a node to close its connections creates this file beside its sockets. The node deletes it afterwards."""
+"""`cut_off` creates this file in a node's socket directory. The node deletes it once it has closed its connections."""
 if sys.platform == "linux":
     _PEER_PID: Final = (socket.SOL_SOCKET, socket.SO_PEERCRED)  # the pid comes first, then user and group
 else:

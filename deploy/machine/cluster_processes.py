@@ -206,7 +206,7 @@ class ClusterProcesses:
             raise NodeStateError(f"{spec.name} is a client of the brokers and cannot be cut off; pause or kill it")
         if self.state(spec) is not ProcessState.RUNNING:
             raise NodeStateError(f"{spec.name} is already {self.state(spec).value}")
-        node_sockets.cut_off(self._layout, spec, self.identities[spec.process].pid)
+        node_sockets.cut_off(self._layout, spec, self.identities[spec.process])
 
     def reconnect(self, spec: NodeSpec) -> None:
         """Ends `cut_off`.

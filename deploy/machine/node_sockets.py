@@ -17,7 +17,6 @@ import errno
 import os
 import signal
 import socket
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -26,10 +25,11 @@ from ...transport.local_sockets import CLOSING_FILE
 from ...transport.node_network import NodeNetwork, SocketDirectoryError, make_private
 from .errors import ClusterStateError, NodeStateError
 from .layout import ClusterLayout, NodeSpec, directory_of
+from .node_process import ProcessIdentity, ProcessState
+from .polling import monotonic, poll
 
 _MARK: Final = "cut-off"
 _CLOSING_SECONDS_MAX: Final = 30
-_POLL_SECONDS: Final = 0.005
 
 
 def connect(layout: ClusterLayout, specs: Sequence[NodeSpec]) -> None:
@@ -54,7 +54,7 @@ def connect(layout: ClusterLayout, specs: Sequence[NodeSpec]) -> None:
     _link_all(layout, shared)
 
 
-def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
+def cut_off(layout: ClusterLayout, spec: NodeSpec, identity: ProcessIdentity) -> None:
     """Separates the process of a node from those of all others, and returns when its connections to them are closed.
 
     :raises NodeStateError: it cannot be cut off, or does not respond
@@ -70,18 +70,19 @@ def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
         raise NodeStateError(f"{spec.process} cannot be cut off, because it is still starting")
     (own / _MARK).touch()
     _link_all(layout, shared)
-    _close_connections(spec, pid, own / CLOSING_FILE)
+    _close_connections(spec, identity, own / CLOSING_FILE)
 
 
-def _close_connections(spec: NodeSpec, pid: int, closing_file: Path) -> None:
+def _close_connections(spec: NodeSpec, identity: ProcessIdentity, closing_file: Path) -> None:
     """Tells the node to close its connections, and waits for it. Until then, it could still replicate records."""
+
+    def are_closed() -> bool:
+        return not closing_file.exists() or identity.state() is ProcessState.DOWN
+
     closing_file.touch()
-    os.kill(pid, signal.SIGUSR2)
-    deadline = time.monotonic() + _CLOSING_SECONDS_MAX
-    while closing_file.exists():
-        if time.monotonic() > deadline:
-            raise NodeStateError(f"{spec.process} does not respond, and may still have connections; restart it")
-        time.sleep(_POLL_SECONDS)
+    identity.send(signal.SIGUSR2)
+    if not poll(are_closed, deadline=monotonic() + _CLOSING_SECONDS_MAX):
+        raise NodeStateError(f"{spec.process} does not respond, and may still have connections; restart it")
 
 
 def is_cut_off(layout: ClusterLayout, spec: NodeSpec) -> bool:
