@@ -60,7 +60,7 @@ from .other_folders import FolderView, follow_moved_logs
 from .run_marker import MarkedRun, RunMarker
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
-from .short_logs import ShortLog, find_short_logs
+from .short_logs import ShortLog, certain_end_offset, find_short_logs
 
 logger = logging.getLogger(__name__)
 
@@ -649,13 +649,11 @@ class LogManager:
         for log in self.logs.values():
             self._take_shortage(log)
             name = log.topic_partition
-            shortening = log.shortening
             if not known.is_about(name, log.topic_id):
                 del noted[name]
             elif name in noted:
                 # Or the records that take the place of missing ones would pass for committed.
-                uncertain_from = None if shortening is None else shortening.uncertain_from
-                noted[name] = min(noted[name], log.log_end_offset if uncertain_from is None else Offset(uncertain_from))
+                noted[name] = min(noted[name], certain_end_offset(log, known))
         if self.short_logs or any(log.damage for log in self.logs.values()):
             self._checkpoint_findings(known)
 

@@ -73,6 +73,29 @@ def find_short_logs(
     return short_logs
 
 
+def certain_end_offset(log: PartitionLog, known: CheckpointedOffsets) -> Offset:
+    """Returns up to where the checkpoint's high watermark applies to this log. A leader must confirm what follows."""
+    uncertain_from = None if log.shortening is None else log.shortening.uncertain_from
+    limits = (log.log_end_offset, uncertain_from, _diverging_offset(log, known))
+    return Offset(min(limit for limit in limits if limit is not None))
+
+
+def _diverging_offset(log: PartitionLog, known: CheckpointedOffsets) -> Offset | None:
+    """Returns from where the log has older records than the checkpoint knows as committed, or None.
+
+    This shows an old copy of the log's folder, whose end was truncated and replaced after the copy was made.
+    """
+    name = log.topic_partition
+    facts = known.facts.get(name)
+    own_epoch = log.epoch_cache.latest_epoch
+    if facts is None or facts.latest_epoch is None or own_epoch is None:
+        return None
+    epoch, start_offset = facts.latest_epoch
+    if own_epoch < epoch and start_offset < min(log.log_end_offset, known.committed(name)):
+        return start_offset
+    return None
+
+
 def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> ShortLog | None:
     name = log.topic_partition
     end = log.log_end_offset
@@ -91,6 +114,8 @@ def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> S
     was = max(committed, recovery_point or 0)
     if end < was or (clean and recovery_point is not None and end != recovery_point):
         return ShortLog(f"it ends at offset {end}, and its checkpoint says {was}", log.topic_id, missing_up_to)
+    if (offset := _diverging_offset(log, known)) is not None:
+        return ShortLog(f"its records from offset {offset} on are older than its checkpoint says", log.topic_id)
     if log.state.has_stale_segments:
         return ShortLog("it has segments from before a compaction", log.topic_id)
     if log.state.is_in_doubt:

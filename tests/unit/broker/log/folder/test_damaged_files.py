@@ -766,6 +766,38 @@ def test_rule_40_a_short_log_is_not_reported_as_clean_and_knows_what_was_committ
         disk.crash()
 
 
+@pytest.mark.parametrize("stop", ["clean", "killed"])
+@pytest.mark.parametrize("new_count", [1, 2, 3], ids=["longer", "as_long", "shorter"])
+def test_rule_40_the_truncated_end_of_an_old_copy_does_not_pass_for_committed(stop: str, new_count: int) -> None:
+    disk = FakeFileSystem()
+    manager = opened(disk)
+    manager.set_cluster_id("cluster")
+    run_in_line(manager.note_registered(BrokerEpoch(7)))
+    log = manager.create("t", KEY.topic_id, 0, CONFIG)
+    for value in (b"committed", b"not committed", b"not committed"):
+        append(log, value, epoch=0)
+    old_copy = {path: data for path, data in disk.contents().items() if path.startswith("/data/t-0/")}
+    log.truncate_to(Offset(1))
+    for _ in range(new_count):
+        append(log, b"committed instead", epoch=1)
+    manager.logs.high_watermark_of = lambda _: log.log_end_offset
+    manager.checkpointer.write()
+    if stop == "clean":
+        assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    disk.crash()
+    for path in disk.contents():
+        if path in old_copy:
+            disk.overwrite(path, old_copy[path])
+        elif path.startswith("/data/t-0/"):
+            disk.remove(path)
+
+    for _ in range(2):
+        manager = opened(disk)
+        assert (manager.logs.high_watermark(KEY), manager.logs[KEY].log_end_offset) == (1, 3)
+        assert not reports_clean(manager)
+        disk.crash()
+
+
 def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_reported_as_clean() -> None:
     disk, older = stopped("clean"), _history("clean")[1]
     for path, data in older.items():
