@@ -151,11 +151,11 @@ def first_epoch(topic: Topic) -> int:
 
 
 def test_special_offsets(history: Topic) -> None:
-    found = [history.list_offset(each) for each in EDGES]
-    assert [each.offset for each in found] == [0, 300, 299, 300, 350]
-    assert {(each.timestamp, each.leader_epoch) for each in found[:-1]} == {(-1, first_epoch(history))}
+    edges = [history.list_offset(timestamp) for timestamp in EDGES]
+    assert [edge.offset for edge in edges] == [0, 300, 299, 300, 350]
+    assert {(edge.timestamp, edge.leader_epoch) for edge in edges[:-1]} == {(-1, first_epoch(history))}
     for timestamp, since in ((EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING, 11)):
-        codes = [history.list_offset(timestamp, version=each).error_code for each in (since - 1, since)]
+        codes = [history.list_offset(timestamp, version=version).error_code for version in (since - 1, since)]
         assert codes == [ErrorCode.UNSUPPORTED_VERSION, 0]
 
 
