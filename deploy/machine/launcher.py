@@ -114,7 +114,8 @@ class OrderedProcess:
         kind, _, what = self._status_pipe.readline().decode().strip().partition(" ")
         if kind != STARTED:
             self._launcher.is_usable = kind == ENDED  # otherwise it would refuse the next node, too
-            self.abandon()
+            self._stdout.close()
+            self._status_pipe.close()
             return None
         pid, _, start_time = what.partition(" ")
         self._process = ForkedProcess(int(pid), start_time, self._stdout, self._status_pipe)
@@ -122,12 +123,17 @@ class OrderedProcess:
         return self._process
 
     def abandon(self) -> None:
-        """Gives up the order.
+        """Gives up the order, and kills its process.
 
-        If the process has not started yet, it never will. Otherwise it goes on, and a reaper must end it.
+        It waits for the launcher, which could otherwise fork the process after the cluster's reaper has ended.
         """
+        if self._status_pipe.closed:
+            return
+        process = self._process or self.confirm()
+        if process is not None:
+            process.kill()
+            process.wait()
         self._stdout.close()
-        self._status_pipe.close()
 
 
 class _Launcher:

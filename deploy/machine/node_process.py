@@ -129,7 +129,7 @@ class NodeOrder:
         return self.process
 
     def abandon(self) -> None:
-        """Cancels the start. A process that already exists keeps running, but nobody waits for it to become ready."""
+        """Cancels the start. If `process` is set, it keeps running, but nobody waits for it to become ready."""
         if self.process is not None and self.process.popen.stdout is not None:
             self.process.popen.stdout.close()
         elif self._ordered is not None:

@@ -202,6 +202,21 @@ def test_a_program_may_have_thousands_of_open_files(launcher: SharedLauncher, tm
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+def test_no_process_starts_after_its_order_was_abandoned(launcher: SharedLauncher, tmp_path: Path) -> None:
+    """A late process would escape the cluster's reaper, and complain in its log that its folder is gone."""
+    assert launcher.prepare(2, ENVIRONMENT)
+    folder = tmp_path / "node"
+    folder.mkdir()
+    reading_end, writing_end = os.pipe()
+    with open(writing_end, "wb") as log:
+        order = launcher.order(COMMAND, folder, ENVIRONMENT, log)
+    assert order is not None
+    order.abandon()
+    folder.rmdir()
+    with open(reading_end, "rb") as output:
+        assert output.read() == b""  # this returns when no process has the log open
+
+
 def test_it_ends_with_the_last_user(launcher: SharedLauncher) -> None:
     with launcher.use():
         assert launcher.prepare(2, ENVIRONMENT)
