@@ -1,4 +1,4 @@
-"""A test that hangs with the GIL held ends the run, and says where it hangs."""
+"""A test that hangs ends the run, and says where it hangs."""
 
 from __future__ import annotations
 
@@ -15,6 +15,13 @@ import ctypes
 def test_hangs():
     ctypes.PyDLL(None).pause()  # PyDLL keeps the GIL
 """
+WAITS = """
+import threading
+
+def test_hangs():
+    threading.Event().wait()
+"""
+IN_A_WORKER = ("-p", "xdist.plugin", "-n1", "--max-worker-restart=0")
 CONFTEST = """
 from harness.watchdog import Watchdog
 
@@ -23,13 +30,20 @@ def pytest_configure(config):
 """
 
 
-def test_the_run_ends_and_names_the_test(tmp_path: Path) -> None:
-    (tmp_path / "test_it.py").write_text(HANGS)
+@pytest.mark.parametrize(
+    ("test", "options"),
+    [
+        pytest.param(HANGS, (), id="with the GIL"),
+        pytest.param(WAITS, IN_A_WORKER, id="in a worker", marks=pytest.mark.slow),
+    ],
+)
+def test_the_run_ends_and_names_the_test(test: str, options: tuple[str, ...], tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(test)
     (tmp_path / "conftest.py").write_text(CONFTEST)
     command = [sys.executable, "-m", "pytest", "-p", "pytest_timeout", "--timeout=1", "--timeout-method=thread"]
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(
-        command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60, check=False
+        [*command, *options], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 1
     assert "in test_hangs" in done.stderr

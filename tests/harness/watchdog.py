@@ -1,6 +1,9 @@
 """Ends a test process that hangs while an extension holds the GIL, and forbids the one known way to get there.
 
 pytest-timeout's thread cannot run then. faulthandler's can, because it is not Python.
+
+In a worker of pytest-xdist, it replaces that thread. Nobody sees a worker's standard output, to which the thread
+reports, so a timeout would look like a crash.
 """
 
 from __future__ import annotations
@@ -24,10 +27,11 @@ class Watchdog:
         self._grace_seconds = grace_seconds
         self._stderr = os.dup(2)
 
-    @pytest.hookimpl(wrapper=True)
-    def pytest_timeout_set_timer(self, settings: Settings) -> Generator[None, object, object]:
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_timeout_set_timer(self, item: pytest.Item, settings: Settings) -> bool | None:
         faulthandler.dump_traceback_later(settings.timeout + self._grace_seconds, file=self._stderr, exit=True)
-        return (yield)
+        is_worker = hasattr(item.config, "workerinput")
+        return True if is_worker else None  # after any result but None, pytest-timeout starts no timer
 
     @pytest.hookimpl(wrapper=True)
     def pytest_timeout_cancel_timer(self) -> Generator[None, object, object]:
