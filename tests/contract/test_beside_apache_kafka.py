@@ -49,7 +49,7 @@ from klamm.proto.identifiers import TopicPartition as KlammPartition
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(600),
     pytest.mark.full,
 ]  # Maven may have to bring the jars first
 

@@ -15,7 +15,7 @@ from klamm.proto.offset_gaps import OFFSET_GAPS
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(600),
     pytest.mark.full,
 ]  # Maven may have to bring the jars first
 

@@ -28,7 +28,7 @@ from klamm.deploy.machine.client_settings import settings_path
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(600),
     pytest.mark.full,
 ]  # Maven may have to bring the jars first
 

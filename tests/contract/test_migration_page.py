@@ -19,7 +19,7 @@ from klamm.client import Admin, Consumer
 from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
 
 RIGHTS = (
     "--operation Read --operation DescribeConfigs --topic *",

@@ -167,7 +167,7 @@ def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_pat
 
 
 @pytest.mark.full
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(600)
 def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any, tmp_path: Path) -> None:
     from klamm.tables import sink
 

@@ -46,7 +46,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import parse_header
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]  # Maven may have to bring the jars first
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]  # Maven may have to bring the jars first
 full: Final = pytest.mark.full
 
 QUICK: Final = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "200"}

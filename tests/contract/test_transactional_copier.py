@@ -16,7 +16,7 @@ from klamm.deploy.local import LocalCluster
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(600),
     pytest.mark.full,
 ]  # Maven may have to bring the jars first
 

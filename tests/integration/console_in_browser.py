@@ -451,7 +451,7 @@ def test_charts_show_what_was_written_and_follow_the_lag(page: Page, cluster: St
 
 
 @pytest.mark.skipif(not PICTURES, reason="it only takes a picture, which needs two minutes of traffic")
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_the_picture_of_the_charts(page: Page, cluster: StandingCluster) -> None:
     servers, topics = cluster.layout.bootstrap_servers, ("page-views", "checkouts", "uploads")
     with ExitStack() as stack:

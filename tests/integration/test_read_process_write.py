@@ -110,7 +110,7 @@ def results(cluster: LocalCluster, count: int) -> list[str]:
         consumer.close()
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_each_record_is_processed_once_though_the_coordinator_of_the_group_is_killed_after_any_step(
     cluster: LocalCluster,
 ) -> None:

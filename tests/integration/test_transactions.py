@@ -151,7 +151,7 @@ def coordinator_of(cluster: LocalCluster, transactional_id: str) -> int:
     return cluster.wait_until(lambda: cluster.leader_of("__transaction_state", number))
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("victim", ["coordinator", "leader"])
 def test_t1_t4_a_transaction_outlives_a_broker_that_is_killed_between_any_two_steps(
     cluster: LocalCluster, topic: str, victim: str

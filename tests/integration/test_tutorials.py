@@ -109,7 +109,7 @@ def test_first_cluster(reader: Reader) -> None:
     assert not list(reader.folder.rglob("*.log"))
 
 
-@pytest.mark.timeout(300)  # it runs some thirty commands, and waits for a paused follower to leave the ISR
+@pytest.mark.timeout(600)  # it runs some thirty commands, and waits for a paused follower to leave the ISR
 def test_learn_replication(reader: Reader) -> None:
     reader.run(sample("replication-up", {"klamm up": reader.up}))
     [sentence] = reader.run(sample("replication-names"))

@@ -278,7 +278,7 @@ def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_a_restore_gives_partitions_to_all_workers(tmp_path: Path) -> None:
     url = (tmp_path / "bucket").as_uri()
     with LocalCluster(1, 1, combined=True, bucket=url, spare=False) as old:

@@ -13,7 +13,6 @@ import pytest
 from docs.readme.terminal import Terminal
 from harness.samples import sample
 
-# In CI the compiler has a lower priority than the tests beside it, so on a slow machine it mostly waits for them.
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(4_200)]
 
 WHERE_THE_HANDLER_IS = "from klamm.broker.kafka.handlers import produce; print(produce.__file__)"

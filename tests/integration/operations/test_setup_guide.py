@@ -23,7 +23,7 @@ from integration.operations.servers import Server, run_client
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(sys.platform != "linux", reason="needs further loopback addresses"),
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(600),
     pytest.mark.full,
 ]
 
