@@ -207,6 +207,14 @@ def send_new_records_and_resume(cluster: LocalCluster, readers: list[Reader], *,
     return new
 
 
+def expect_sdk_to_follow_a_new_topic_id(reader: Reader, new: list[str]) -> None:
+    """A running consumer either asks for a restart, or joins its group again first and needs none."""
+    reader.wait_for_exit_or(new[-1])
+    if reader.missing(new):
+        reader.restart_after_failure("OffsetOutOfRangeError")
+    reader.expect(new)
+
+
 @pytest.fixture
 def needs_java() -> None:
     try:
@@ -252,11 +260,7 @@ def test_rule_51_consumers_of_all_libraries_skip_nothing_in_another_cluster(
         new = send_new_records_and_resume(successor, readers, is_restarted=is_restarted)
         for reader in readers:
             if reader.library == "sdk" and not is_restarted:
-                # If it loses its partitions before a poll has raised the error, it continues at its commits by itself.
-                reader.wait_for_exit_or(new[-1])
-                if reader.missing(new):
-                    reader.restart_after_failure("OffsetOutOfRangeError")
-                reader.expect(new)
+                expect_sdk_to_follow_a_new_topic_id(reader, new)
                 assert reader.printed().count("kept 0") == 1
             else:
                 reader.expect(new)
@@ -287,10 +291,10 @@ def test_rule_51_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_rou
                 reader.process.kill()  # before the topic exists, or aiokafka could still commit its old position
         create_topic(cluster)
         new = send_new_records_and_resume(cluster, readers, is_restarted=is_restarted)
-        failures = {"sdk": "OffsetOutOfRangeError", "confluent-kafka": "The group id does not exist"}
-        for reader in readers:
-            if reader.library in failures and not is_restarted:
-                reader.restart_after_failure(failures[reader.library])
+        if not is_restarted:
+            by_library = {reader.library: reader for reader in readers}
+            expect_sdk_to_follow_a_new_topic_id(by_library["sdk"], new)
+            by_library["confluent-kafka"].restart_after_failure("The group id does not exist")
 
         # A consumer may read on at its old position before it starts over, so the last record proves nothing.
         wait_for_commits(cluster)
