@@ -7,12 +7,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Any, Final
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 
 WAIT_S: Final = 60
+COORDINATOR_IS_STARTING: Final = (
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+)
 COMPACTS_AT_ONCE: Final = {
     "cleanup.policy": "compact",
     "segment.ms": "100",
@@ -66,20 +71,23 @@ class KafkaSide:
             future.result(WAIT_S)
 
     def commit(self, group: str, topic: str, offset: int) -> None:
-        wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset, "a note", 7)])
+        """Commits with a consumer, because the admin client of confluent-kafka 2.16.2 has hung when it was freed."""
+        wanted = TopicPartition(topic, 0, offset, "a note", 7)
+        consumer = self.consumer(group)
 
-        # librdkafka does not repeat the request while a new cluster's coordinator is loading. With a new Apache Kafka,
-        # it can also wait for a coordinator until the request times out.
-        def is_committed() -> bool:
-            future = self.admin.alter_consumer_group_offsets([wanted], request_timeout=5)[group]
+        def has_coordinator() -> bool:
             try:
-                return future.result(WAIT_S).topic_partitions[0].error is None
+                consumer.committed([wanted], WAIT_S)
             except KafkaException as error:
-                if error.args[0].code() != KafkaError._TIMED_OUT:
+                if error.args[0].code() not in COORDINATOR_IS_STARTING:
                     raise
                 return False
+            return True
 
-        wait_for(is_committed)
+        with closing(consumer):
+            wait_for(has_coordinator)
+            (result,) = consumer.commit(offsets=[wanted], asynchronous=False)
+        assert result.error is None, result
 
     def consumer(self, group: str, **settings: Any) -> Consumer:
         own = {"group.id": group, "auto.offset.reset": "error", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
