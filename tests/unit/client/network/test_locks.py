@@ -12,6 +12,15 @@ import pytest
 from klamm.client.network.locks import interrupt_safe
 
 
+def _use_until_interrupted(lock: threading.Lock) -> None:
+    while True:
+        for _ in range(10_000):
+            with lock:
+                pass
+        # Python can leave a signal pending. This call changes no mask, but runs the handlers of such signals.
+        signal.pthread_sigmask(signal.SIG_BLOCK, ())
+
+
 @pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="Windows has no timer signal")
 @pytest.mark.parametrize("new_lock", [threading.Lock, threading.RLock], ids=["plain", "reentrant"])
 def test_an_interrupted_with_statement_releases_the_lock(new_lock: Callable[[], threading.Lock]) -> None:
@@ -22,9 +31,7 @@ def test_an_interrupted_with_statement_releases_the_lock(new_lock: Callable[[], 
             lock = interrupt_safe(new_lock())
             with pytest.raises(KeyboardInterrupt):
                 signal.setitimer(signal.ITIMER_REAL, 0.0001)
-                while True:
-                    with lock:
-                        pass
+                _use_until_interrupted(lock)
             with pytest.raises(RuntimeError):  # it is not held
                 lock.release()
     finally:
