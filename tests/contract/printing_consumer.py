@@ -45,6 +45,7 @@ def _kafka_python(servers: str, group: str, reset: str) -> None:
     consumer = KafkaConsumer(
         TOPIC, bootstrap_servers=servers, group_id=group, auto_offset_reset=reset, reconnect_backoff_max_ms=500
     )
+    consumer.partitions_for_topic(TOPIC)  # kafka-python 3.0.13 can hang otherwise
     _poll(consumer)
 
 

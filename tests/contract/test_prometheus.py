@@ -128,6 +128,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
             servers = cluster.kafka_bootstrap_servers
             producer = KafkaProducer(bootstrap_servers=servers)
             consumer = KafkaConsumer("orders", bootstrap_servers=servers, group_id="billing")
+            consumer.partitions_for_topic("orders")  # kafka-python 3.0.13 can hang otherwise
             while not ended.wait(0.05):
                 producer.send("orders", b"record").get()
                 consumer.poll(20)

@@ -94,7 +94,9 @@ def _like_kafka_python(consumer: Any, producer: Any, stop: threading.Event) -> N
 
 def with_kafka_python(klamm: Kit, stop: threading.Event) -> None:
     settings = klamm.client_settings("kafka-python")
-    _like_kafka_python(kafka.KafkaConsumer("orders", **settings, **_READING), kafka.KafkaProducer(**settings), stop)
+    consumer = kafka.KafkaConsumer("orders", **settings, **_READING)
+    consumer.partitions_for_topic("orders")  # kafka-python 3.0.13 can hang otherwise
+    _like_kafka_python(consumer, kafka.KafkaProducer(**settings), stop)
 
 
 def with_the_sdk(klamm: Kit, stop: threading.Event) -> None:
