@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from harness.waiting import COMMAND_TIMEOUT_S
 
 from campaigns.cluster.guard import PYTHON_PATH
 
@@ -34,7 +35,9 @@ def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def python(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([sys.executable, "-P", *arguments], capture_output=True, text=True, timeout=110, check=False)
+    return subprocess.run(
+        [sys.executable, "-P", *arguments], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
+    )
 
 
 @pytest.mark.integration

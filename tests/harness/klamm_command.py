@@ -16,6 +16,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from harness.waiting import COMMAND_TIMEOUT_S
 from klamm.cli.app import main
 
 KLAMM = Path(sys.executable).parent / "klamm"
@@ -47,7 +48,7 @@ def run_klamm(
             input=answer,
             capture_output=True,
             text=True,
-            timeout=110,
+            timeout=COMMAND_TIMEOUT_S,
             env={**os.environ, **variables},
             check=False,
         )

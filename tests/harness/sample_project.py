@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness.waiting import COMMAND_TIMEOUT_S
+
 
 def write_files(folder: Path, *samples: str) -> None:
     """Writes each sample into the file that its first line names, as in `# billing.py`."""
@@ -19,7 +21,9 @@ def run_pytest(folder: Path, outcome: str, *arguments: str) -> str:
     """Runs pytest with Klamm's plugin alone, and returns its output. `outcome` is such as "1 failed, 2 passed"."""
     command = [sys.executable, "-m", "pytest", "-p", "klamm.testing.pytest_plugin", *arguments]
     variables = {**os.environ, "PYTEST_ADDOPTS": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, timeout=110, check=False)
+    done = subprocess.run(
+        command, cwd=folder, env=variables, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False
+    )
     assert f"= {outcome} in " in done.stdout, done.stdout + done.stderr
     return done.stdout
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness.repository import ROOT
+from harness.waiting import COMMAND_TIMEOUT_S
 
 SDK_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
 KAFKA_SERVERS: Final = "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094"
@@ -78,7 +79,7 @@ def run_shell(
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=110,
+        timeout=COMMAND_TIMEOUT_S,
         check=False,
     )
     assert done.returncode == exit_code, f"$ {commands}\n{done.stdout}"

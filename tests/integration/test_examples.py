@@ -16,6 +16,7 @@ import pytest
 from harness.fake_controllers import until
 from harness.free_ports import free_range
 from harness.repository import ROOT
+from harness.waiting import COMMAND_TIMEOUT_S
 from klamm.testing import Kit
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -28,7 +29,7 @@ def example(name: str) -> list[str]:
 
 def run(command: list[str], *, tracebacks: int = 0) -> list[str]:
     """The lines of its output. The fixture `klamm` has put the cluster's addresses into the environment."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stderr.count("Traceback") == tracebacks, done.stderr
     return done.stdout.splitlines()

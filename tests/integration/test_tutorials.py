@@ -14,7 +14,7 @@ import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import COMMAND_TIMEOUT_S, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -63,7 +63,7 @@ class Reader:
 def reader(tmp_path: Path) -> Iterator[Reader]:
     yield Reader(tmp_path)
     if (tmp_path / ".klamm").exists():
-        subprocess.run([KLAMM, "down"], cwd=tmp_path, capture_output=True, timeout=110, check=False)
+        subprocess.run([KLAMM, "down"], cwd=tmp_path, capture_output=True, timeout=COMMAND_TIMEOUT_S, check=False)
 
 
 def look_at_console(reader: Reader, command: str) -> str:

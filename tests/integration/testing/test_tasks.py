@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from harness.waiting import COMMAND_TIMEOUT_S
 
 TESTS = Path(__file__).parents[2]
 TASKS = TESTS / "campaigns" / "kit_tasks" / "tasks.py"
@@ -24,5 +25,5 @@ def test_each_task_takes_less_than_ten_lines() -> None:
 @pytest.mark.integration
 def test_some_tasks_work() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "campaigns.kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]
-    done = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from harness.waiting import COMMAND_TIMEOUT_S
 from simulator.run import Outcome, run_plan
 from simulator.schedule import Fault, Plan, draw
 from simulator.shrink import shrink
@@ -29,7 +30,7 @@ def test_every_rule_holds_while_everything_fails(seed: int) -> None:
 def test_the_command_runs_seeds_in_worker_processes() -> None:
     tests = Path(__file__).parents[2]
     command = [sys.executable, "-m", "simulator", "--first", "40", "--seeds", "2", "--jobs", "2"]
-    done = subprocess.run(command, cwd=tests, capture_output=True, text=True, timeout=110, check=False)
+    done = subprocess.run(command, cwd=tests, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 seeds in" in done.stdout and "0 failed" in done.stdout
     assert "2 runs of a whole cluster" in done.stdout and "4 histories of transactions" in done.stdout
