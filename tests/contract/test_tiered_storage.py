@@ -212,7 +212,8 @@ def test_groups_begin_in_the_bucket(history: Topic, name: str) -> None:
 
 
 @full
-def test_a_share_group_begins_in_the_bucket(history: Topic) -> None:
+def test_a_share_group_begins_in_the_bucket(local: LocalCluster, history: Topic) -> None:
+    """Kafka 4.4.0 is no reference here, because its share groups sometimes stall."""
     configure_group(history.servers, history.name, {"share.auto.offset.reset": "earliest"})
     with closing(worker(history.servers, history.name)) as member:
         assert sorted(accept(member, len(ALL))) == ALL
