@@ -16,6 +16,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from harness.klamm_command import run_klamm
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 from integration.operations.servers import Server, run_client
@@ -173,8 +174,10 @@ def recover_from_two_machines(me: Computer, servers: list[Server]) -> None:
     third.start(sample("log-dir-lost"))
     for server in servers:
         wait_for(lambda server=server: "READY" in server.log, timeout_s=90)
-    status = partial(run_client, "klamm status", me.folder, me.environment, exit_code=1)
-    wait_for(lambda: status().count("is not in the quorum") == 2, timeout_s=90)
+    # The leader knows only a quorum of one until the other controllers have announced themselves.
+    status = partial(run_klamm, "status", folder=me.folder, environment=me.environment, is_known=True)
+    wait_for(lambda: status().stderr.count("is not in the quorum") == 2, timeout_s=90)
+    assert status().returncode == 1
     me.klamm("klamm controller add 2\nklamm controller add 3")
     assert HEALTHY in me.klamm("klamm status --wait")
     assert third.process is not None
