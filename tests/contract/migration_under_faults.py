@@ -39,7 +39,7 @@ ORDERS: Final = TopicPartition("orders", 0)
 
 
 def write_transactions(source: KafkaSide, stopping: threading.Event, random: Random) -> None:
-    producer, numbers = source.producer(transactional_id="shop", transaction_timeout_ms=300_000), count()
+    producer, numbers = source.producer(transactional_id="shop"), count()
     producer.init_transactions(WAIT_S)
     while not stopping.wait(0.05):
         producer.begin_transaction()

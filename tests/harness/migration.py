@@ -13,6 +13,8 @@ from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 
 WAIT_S: Final = 60
+TRANSACTION_TIMEOUT_MS: Final = 600_000
+"""Tests keep a transaction open during several commands, which can outlast the default minute on a busy machine."""
 COORDINATOR_IS_STARTING: Final = (
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
@@ -54,6 +56,8 @@ class KafkaSide:
 
     def producer(self, **settings: Any) -> Producer:
         large = {"message.max.bytes": 5_000_000, "enable.idempotence": True}
+        if "transactional_id" in settings:
+            settings.setdefault("transaction_timeout_ms", TRANSACTION_TIMEOUT_MS)
         return Producer(self._settings | large | {name.replace("_", "."): each for name, each in settings.items()})
 
     def write(
