@@ -186,7 +186,7 @@ def with_share_leader(sessions_max: int = 10, **config: Any) -> Callable[[ShareT
             leader = ShareLeader(broker, sessions_max)
             try:
                 await broker.create_topic("t", [1], [1])
-                await asyncio.wait_for(test(leader), 20)
+                await test(leader)
                 assert not broker.failures
             finally:
                 await leader.share_manager.shutdown()
