@@ -39,7 +39,8 @@ ORDERS: Final = TopicPartition("orders", 0)
 
 
 def write_transactions(source: KafkaSide, stopping: threading.Event, random: Random) -> None:
-    producer, numbers = source.producer(transactional_id="shop"), count()
+    producer = source.producer(transactional_id="shop")
+    numbers = count()
     producer.init_transactions(WAIT_S)
     while not stopping.wait(0.05):
         producer.begin_transaction()
