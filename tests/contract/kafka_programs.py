@@ -14,6 +14,7 @@ from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaException, Producer
 from contract.kafka_clients import poll_patiently
+from harness.librdkafka import FREQUENT_METADATA
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as KafkaPythonError
 from klamm.client import Consumer as KlammConsumer
@@ -232,6 +233,7 @@ class ConfluentConsuming(Consuming):
         options: dict[str, Any] = {"bootstrap.servers": servers, "group.id": group, "group.protocol": protocol}
         if protocol == "classic":
             options["heartbeat.interval.ms"] = 500
+            options |= FREQUENT_METADATA
         self._consumer = Consumer({**options, "auto.offset.reset": "earliest", "enable.auto.commit": False})
         self._consumer.subscribe([topic])
 

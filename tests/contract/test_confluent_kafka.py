@@ -21,6 +21,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, OffsetSpec
 from contract.kafka_clients import create_topic, poll_all_until, read_confluent
+from harness.librdkafka import FREQUENT_METADATA
 from harness.record_batches import YESTERDAY_MS
 from harness.waiting import wait_for
 
@@ -43,7 +44,8 @@ def produce(servers: str, topic: str, count: int, *, partition: int = 0, **optio
 
 
 def consumer_of(servers: str, group: str, **options: Any) -> Consumer:
-    return Consumer({"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest", **options})
+    usual = {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest"}
+    return Consumer({**usual, **FREQUENT_METADATA, **options})
 
 
 def values(messages: list[Message]) -> list[int]:

@@ -21,6 +21,7 @@ from contract.documented_acls import client_file, grant_documented
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.kafka_tools import STREAMS, KafkaTools, NoKafkaToolsError, compiled, streams_jars
 from harness.klamm_command import run_klamm
+from harness.librdkafka import FREQUENT_METADATA
 from harness.samples import run_shell, sample
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
@@ -79,7 +80,7 @@ class Counts:
 
     def __init__(self, settings: dict[str, Any]) -> None:
         reader = {"group.id": "reader", "isolation.level": "read_committed", "auto.offset.reset": "earliest"}
-        self._consumer = Consumer(settings | reader | {"reconnect.backoff.max.ms": 1000})
+        self._consumer = Consumer(settings | reader | FREQUENT_METADATA | {"reconnect.backoff.max.ms": 1000})
         self._consumer.subscribe(["counts"])
         self.of: dict[bytes, list[int]] = defaultdict(list)
 

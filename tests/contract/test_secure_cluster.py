@@ -16,6 +16,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, Producer
 from contract.kafka_clients import read, read_confluent
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
+from harness.librdkafka import FREQUENT_METADATA
 from harness.samples import sample
 from harness.waiting import wait_for
 from kafka import KafkaConsumer, KafkaProducer
@@ -57,7 +58,7 @@ def test_confluent_kafka(secure_cluster: LocalCluster, allowed: str) -> None:
     producer = Producer(settings)
     producer.produce(allowed, b"1")
     assert producer.flush(CALL_SECONDS) == 0
-    consumer = Consumer(settings | {"group.id": allowed, "auto.offset.reset": "earliest"})
+    consumer = Consumer(settings | FREQUENT_METADATA | {"group.id": allowed, "auto.offset.reset": "earliest"})
     consumer.subscribe([allowed])
     assert [message.value() for message in read_confluent(consumer, 1)] == [b"1"]
     consumer.close()

@@ -35,6 +35,7 @@ from contract.tiered_topic import (
     value_of,
 )
 from harness.klamm_command import run_klamm
+from harness.librdkafka import FREQUENT_METADATA
 from harness.plain_records import PlainClient
 from harness.raw_client import served_offsets
 from harness.record_batches import YESTERDAY_MS, record_batch
@@ -204,7 +205,7 @@ def test_groups_begin_in_the_bucket(history: Topic, name: str) -> None:
     for protocol in ("classic", "consumer"):
         group = {"group.id": f"{name}-{protocol}", "group.protocol": protocol, "auto.offset.reset": "earliest"}
         for expected in (ALL[:120], ALL[120:]):  # the second member goes on where the first has committed
-            with closing(Consumer({"bootstrap.servers": history.servers, **group})) as consumer:
+            with closing(Consumer({"bootstrap.servers": history.servers, **FREQUENT_METADATA, **group})) as consumer:
                 consumer.subscribe([history.name])
                 assert [each.offset() for each in read_confluent(consumer, len(expected))] == expected
     with closing(KafkaConsumer(history.name, bootstrap_servers=history.servers, auto_offset_reset="earliest")) as other:

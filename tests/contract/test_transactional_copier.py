@@ -12,6 +12,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from contract.kafka_clients import NEVER_FENCED_ALIVE, create_topic
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
+from harness.librdkafka import FREQUENT_METADATA
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
@@ -57,6 +58,7 @@ def test_a_copy_has_each_record_once_after_aborts_and_while_a_copier_and_a_broke
             producer.produce("input", str(number), partition=number % 2)
         assert producer.flush(60) == 0
         settings = {"group.id": "reader", "isolation.level": "read_committed", "auto.offset.reset": "earliest"}
+        settings |= FREQUENT_METADATA
         reader = Consumer({"bootstrap.servers": servers, "reconnect.backoff.max.ms": 1000, **settings})
         reader.subscribe(["output"])
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from harness.klamm_command import run_klamm
+from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import wait_for
 
 WAIT_S: Final = 60
@@ -95,6 +96,7 @@ class KafkaSide:
 
     def consumer(self, group: str, **settings: Any) -> Consumer:
         own = {"group.id": group, "auto.offset.reset": "error", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+        own |= FREQUENT_METADATA
         return Consumer(self._settings | own | {name.replace("_", "."): each for name, each in settings.items()})
 
     def read(self, topic: str, partition: int = 0, level: str = "read_committed") -> list[Sequence[Any]]:

@@ -13,6 +13,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.kafka_client import KafkaClient
+from harness.librdkafka import FREQUENT_METADATA
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
@@ -70,6 +71,7 @@ def process_next(cluster: LocalCluster, producer: Producer, then: Callable[[str]
         {
             "bootstrap.servers": cluster.kafka_bootstrap_servers,
             "group.id": GROUP,
+            **FREQUENT_METADATA,
             "isolation.level": "read_committed",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",

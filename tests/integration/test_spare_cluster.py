@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer
+from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic
 from klamm.deploy import local, spare_cluster
@@ -174,7 +175,8 @@ def test_forked_nodes_import_none_of_our_modules_for_a_usual_test(monkeypatch: p
         producer = Producer(servers)
         producer.produce("orders", b"first")
         assert producer.flush(30) == 0
-        with closing(Consumer({**servers, "group.id": "billing", "auto.offset.reset": "earliest"})) as consumer:
+        group = {"group.id": "billing", "auto.offset.reset": "earliest"}
+        with closing(Consumer({**servers, **FREQUENT_METADATA, **group})) as consumer:
             consumer.subscribe(["orders"])
             assert consumer.poll(30) is not None
         logs = "".join(spec.log_path.read_text() for spec in cluster.layout.members)

@@ -20,6 +20,7 @@ import psutil
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
+from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
 from klamm.deploy.local import LocalCluster
@@ -193,7 +194,8 @@ def test_a_kafka_client_reads_and_writes_in_transactions_at_all_workers(nodes: N
     producer.commit_transaction(60)
     connections = json.loads(nodes.run("clients", "--client", "rdkafka", "--json"))["connections"]
     assert {each["broker_id"] for each in connections} == {1, 2, 3, 1001, 1002, 1003}
-    consumer = confluent_kafka.Consumer({**settings, "group.id": "wide", "auto.offset.reset": "earliest"})
+    group = {"group.id": "wide", "auto.offset.reset": "earliest"}
+    consumer = confluent_kafka.Consumer({**settings, **FREQUENT_METADATA, **group})
     try:
         consumer.subscribe(["wide"])
         assert sorted(int(each.value()) for each in consumer.consume(PARTITIONS, 60)) == list(range(PARTITIONS))

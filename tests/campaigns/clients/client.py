@@ -20,10 +20,6 @@ RESPONSE_SECONDS_MAX: Final = 40.0
 POLL_SECONDS: Final = 0.1
 SESSION_TIMEOUT_MS: Final = 6_000
 HEARTBEAT_INTERVAL_MS: Final = 500
-METADATA_REFRESH_MS: Final = 10_000
-"""For consumers of librdkafka: a new one may not join its group before the next refresh
-(docs/reference/compatibility.md).
-"""
 COMMIT_SECONDS: Final = 8.0
 
 PartitionKey = tuple[str, int]

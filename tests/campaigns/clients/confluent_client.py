@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from harness.librdkafka import FREQUENT_METADATA
 
 from campaigns.clients.client import (
     COMMIT_SECONDS,
     HEARTBEAT_INTERVAL_MS,
-    METADATA_REFRESH_MS,
     POLL_SECONDS,
     REQUEST_TIMEOUT_MS,
     RESPONSE_SECONDS_MAX,
@@ -75,7 +75,7 @@ class ConfluentClient:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "fetch.wait.max.ms": 200,
-            "topic.metadata.refresh.interval.ms": METADATA_REFRESH_MS,
+            **FREQUENT_METADATA,
         }
         self._consumer = Consumer(self._consumer_settings)
         self._has_subscribed = False

@@ -15,6 +15,7 @@ from typing import Any
 import aiokafka
 import confluent_kafka
 import kafka
+from harness.librdkafka import FREQUENT_METADATA
 from klamm import client
 from klamm.testing import Kit
 
@@ -32,7 +33,7 @@ _READING: dict[str, Any] = {
 def _confluent_clients(klamm: Kit, reading: dict[str, Any], writing: dict[str, Any]) -> tuple[Any, Any]:
     common = {**klamm.client_settings("confluent-kafka"), "log_level": 0}
     usual = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    consumer = confluent_kafka.Consumer({**common, **usual, "fetch.wait.max.ms": 100, **reading})
+    consumer = confluent_kafka.Consumer({**common, **usual, **FREQUENT_METADATA, "fetch.wait.max.ms": 100, **reading})
     consumer.subscribe(["orders"])
     return consumer, confluent_kafka.Producer({**common, "enable.idempotence": True, **writing})
 

@@ -16,6 +16,7 @@ import kafka
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka import TopicPartition as AioPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
+from harness.librdkafka import FREQUENT_METADATA
 from klamm.client import Producer
 from klamm.testing import Kit
 
@@ -34,6 +35,7 @@ def producer_of(klamm: Kit, **settings: object) -> Any:
 @contextlib.contextmanager
 def consumer_of(klamm: Kit, **settings: object) -> Iterator[Any]:
     usual = {"group_id": "billing", "auto_offset_reset": "earliest", "enable_auto_commit": False}
+    usual |= FREQUENT_METADATA
     consumer: Any = confluent_kafka.Consumer(settings_of(klamm, {**usual, "fetch_wait_max_ms": 50, **settings}))
     with contextlib.closing(consumer):
         consumer.subscribe(["orders"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from harness.librdkafka import FREQUENT_METADATA
 from klamm import client
 from klamm.testing import Kit
 
@@ -18,7 +19,7 @@ def test_a_commit_with_leader_epoch_0_is_stored_in_each_run(klamm: Kit, protocol
     settings = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": "false"}
     for _ in range(2):
         klamm.topic("orders").seed([b"order"])
-        with Consumer({**servers, **settings, "group.protocol": protocol}) as consumer:
+        with Consumer({**servers, **settings, **FREQUENT_METADATA, "group.protocol": protocol}) as consumer:
             consumer.subscribe(["orders"])
             record = consumer.poll(TIMEOUT_S)
             assert record is not None and record.value() == b"order"

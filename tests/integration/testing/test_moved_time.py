@@ -13,6 +13,7 @@ from typing import Any
 
 import confluent_kafka
 import pytest
+from harness.librdkafka import FREQUENT_METADATA
 from klamm.client import Admin, TopicPartition
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.proto.records.batch import parse_header
@@ -64,7 +65,8 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 
 
 def settings_of(klamm: Kit, client: str, more: dict[str, Any]) -> dict[str, Any]:
-    return {"bootstrap.servers": klamm.bootstrap_servers, "group.id": "billing", "client.id": client, **more}
+    usual = {"bootstrap.servers": klamm.bootstrap_servers, "group.id": "billing", "client.id": client}
+    return {**usual, **FREQUENT_METADATA, **more}
 
 
 def clients(klamm: Kit) -> list[str]:

@@ -10,8 +10,9 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from harness.librdkafka import FREQUENT_METADATA
 
-from campaigns.clients.client import HEARTBEAT_INTERVAL_MS, METADATA_REFRESH_MS, REQUEST_TIMEOUT_MS, SESSION_TIMEOUT_MS
+from campaigns.clients.client import HEARTBEAT_INTERVAL_MS, REQUEST_TIMEOUT_MS, SESSION_TIMEOUT_MS
 from campaigns.clients.confluent_client import close_consumer
 from campaigns.clients.copiers.copy_journal import TRANSACTION_TIMEOUT_MS
 from campaigns.clients.copiers.program import CALL_SECONDS, POLL_SECONDS, RECORDS_MAX, Copying
@@ -66,7 +67,7 @@ def _copy_as_member(producer: Producer, copying: Copying) -> None:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "fetch.wait.max.ms": 200,
-            "topic.metadata.refresh.interval.ms": METADATA_REFRESH_MS,
+            **FREQUENT_METADATA,
         }
     )
     try:
