@@ -144,6 +144,11 @@ class ControllerClient:
         self._behind: ControllerLink | None = None
 
     @property
+    def controller_epoch(self) -> int:
+        """The highest epoch of an active controller that was found; 0 before the first."""
+        return self._epoch_seen
+
+    @property
     def are_controllers_behind(self) -> bool:
         """True since a controller has said so, until there is an active one again."""
         return self._behind is not None

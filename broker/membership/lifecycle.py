@@ -373,7 +373,8 @@ class BrokerLifecycle:
         """Registers, and retries as often as needed. Without a time-out it waits for the controllers forever."""
         assert self._registration is not None
         started_ms = self._clock.monotonic_ms()
-        duplicate_since_ms: int | None = None
+        duplicate_since_ms = started_ms
+        refused_in_epoch: int | None = None
         while True:
             now_ms = self._clock.monotonic_ms()
             remaining_ms = 60_000 if timeout_ms is None else started_ms + timeout_ms - now_ms
@@ -386,7 +387,10 @@ class BrokerLifecycle:
                 return self._registered(response)
             if code is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
                 now_ms = self._clock.monotonic_ms()  # the answer may have taken long, if no controller was active
-                duplicate_since_ms = now_ms if duplicate_since_ms is None else duplicate_since_ms
+                # Each new controller gives the former process time to report, so the wait begins again.
+                if refused_in_epoch != self._client.controller_epoch:
+                    refused_in_epoch = self._client.controller_epoch
+                    duplicate_since_ms = now_ms
                 if now_ms - duplicate_since_ms > self._duplicate_timeout_ms:
                     raise DuplicateBrokerRegistrationError(
                         f"another running process is registered with broker id {self._id()} "

@@ -418,6 +418,27 @@ def test_the_wait_for_an_active_controller_is_not_one_for_another_process_of_thi
 
 
 @pytest.mark.slow
+def test_the_wait_for_the_former_session_begins_again_with_a_new_controller() -> None:
+    async def main() -> None:
+        clock = FakeClock()
+        async with FakeQuorum(2) as quorum, a_node(quorum, duplicate_timeout_ms=600, clock=clock) as node:
+
+            def decide(command: Command) -> CommandResponse | ErrorCode:
+                if len(quorum.commands) == 2:
+                    clock.advance(20_000)
+                    quorum.elect(1)
+                    return ErrorCode.NOT_CONTROLLER
+                if len(quorum.commands) < 5:
+                    return ErrorCode.DUPLICATE_BROKER_REGISTRATION
+                return quorum.register(command)
+
+            quorum.on_command = decide
+            assert await node.lifecycle.start(REGISTRATION, None) == CLUSTER_ID
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
 def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_behind() -> None:
     class BrokenCall:
         async def read(self) -> BrokerHeartbeatResponse:
