@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...proto.errors import CorruptRecordError
-from ...proto.records.batch import RecordBatchHeader, check_batch
+from ...proto.records.batch import RecordBatchHeader, check_stored_batch
 from ...proto.value import Value
 
 
@@ -33,7 +33,7 @@ def checked_headers(records: bytes | memoryview, end: LogEnd, *, gaps: bool) -> 
     epoch = end.epoch
     has_gap = False
     while position < len(records):
-        header = check_batch(records, position)
+        header = check_stored_batch(records, position)
         base_offset = header.base_offset
         if base_offset != expected:
             reaches_over = not headers and end.is_empty and base_offset < expected <= header.last_offset

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ...proto.errors import CorruptRecordError
 from ...proto.identifiers import LeaderEpoch, Offset
-from ...proto.records.batch import RecordBatchHeader, batches, check_batch, filler
+from ...proto.records.batch import RecordBatchHeader, batches, check_stored_batch, filler
 from .epoch_cache import EpochCache, EpochEntry
 from .segments.batch_run import lacks_records
 from .segments.segment_scan import RELATIVE_OFFSET_MAX
@@ -55,7 +55,7 @@ def checked_piece(
     is_compacted = False
     lowest = epochs.epoch_for_offset(offset - 1) or 0
     while position < len(records) and expected < end_offset:
-        header = check_batch(records, position)
+        header = check_stored_batch(records, position)
         batch = records[position : position + header.size_bytes]
         position += header.size_bytes
         base_offset = header.base_offset

@@ -160,6 +160,17 @@ def check_batch(buffer: Buffer, position: int = 0, *, size_bytes_max: int | None
     return header
 
 
+def check_stored_batch(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
+    """Checks a batch from a log, like `check_batch`. Logs hold only format v2, so any other magic is damage.
+
+    :raises CorruptRecordError: the batch fails a check.
+    """
+    try:
+        return check_batch(buffer, position)
+    except UnsupportedForMessageFormatError as error:
+        raise CorruptRecordError("the magic of the record batch is damaged") from error
+
+
 def _check_bytes(buffer: Buffer, position: int, size_bytes_max: int | None) -> RecordBatchHeader:
     available = len(buffer) - position
     if available > 16:

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem, sync_file
 from ....proto.errors import CorruptRecordError
-from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_batch, parse_header
+from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, check_stored_batch, parse_header
 from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
 from ..log_config import LogConfig
@@ -205,7 +205,7 @@ class Cleaning:
                         continue
                     raise DamageMet(item)
                 batch = scan.read(item.position, item.header.size_bytes)
-                yield batch, check_batch(batch)  # it may have been read again after its check
+                yield batch, check_stored_batch(batch)  # it may have been read again after its check
                 self.pace.worked(len(batch), self._is_over)
 
     def _aborted_from(self, first: SourceFile) -> AbortedRecords:

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from klamm.broker.log.compaction.cleaning import CleanedBytes, Cleaning, SourceFile
 from klamm.proto.identifiers import TopicIdPartition
-from klamm.proto.records.batch import DELETE_HORIZON_FLAG, check_batch
+from klamm.proto.records.batch import DELETE_HORIZON_FLAG, check_stored_batch
 from klamm.proto.records.codec import read_batch
 from simulator.oracles.breach import Report
 from simulator.oracles.hooks import Hooks
@@ -59,11 +59,11 @@ class Context(NamedTuple):
 
 
 def batches_of(data: bytes) -> tuple[CleanBatch, ...]:
-    """All batches in a segment's bytes. :raises CorruptRecordError: as `check_batch`."""
+    """All batches in a segment's bytes. :raises CorruptRecordError: as `check_stored_batch`."""
     found = []
     position = 0
     while position < len(data):
-        header = check_batch(data, position)
+        header = check_stored_batch(data, position)
         batch_bytes = data[position : position + header.size_bytes]
         position += header.size_bytes
         records: tuple[Kept, ...] = ()

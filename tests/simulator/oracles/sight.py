@@ -12,7 +12,7 @@ from klamm.broker.server import BrokerServer
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.problems_pb2 import Problem
-from klamm.proto.records.batch import check_batch, parse_header
+from klamm.proto.records.batch import check_stored_batch, parse_header
 from simulator.machine.process import current_process
 from simulator.oracles.breach import Report
 from simulator.oracles.commit_oracle import LeaderView
@@ -107,7 +107,7 @@ def _on_disk(disk: FakeFileSystem, folder: str) -> Iterator[tuple[Batch, bytes]]
         data = bytes(disk.files[path].data)
         position = 0
         while position < len(data):
-            header = check_batch(data, position)
+            header = check_stored_batch(data, position)
             batch_bytes = data[position : position + header.size_bytes]
             yield Batch.of(header, batch_bytes), batch_bytes
             position += header.size_bytes

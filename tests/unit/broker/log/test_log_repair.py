@@ -412,8 +412,8 @@ def _batches(*bases: int, epoch: int = 3) -> bytes:
 
 @pytest.mark.parametrize(
     "records",
-    [_batches(10, epoch=2), _batches(12), _batches(9), _batches(10, 12, 14), _batches(10)[:-1] + b"!"],
-    ids=["another history", "a gap", "begins before", "ends after", "a wrong CRC"],
+    [_batches(10, epoch=2), _batches(12), _batches(9), _batches(10, 12, 14), _batches(10)[:-1] + b"!", bytes(100)],
+    ids=["another history", "a gap", "begins before", "ends after", "a wrong CRC", "zeros"],
 )
 def test_rule_39_batches_that_do_not_fit_are_refused(records: bytes) -> None:
     with pytest.raises(CorruptRecordError):

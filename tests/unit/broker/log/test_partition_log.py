@@ -135,7 +135,8 @@ def test_a_follower_takes_nothing_that_is_damaged_or_does_not_follow(log: Partit
     good, gap = record_batch(base_offset=1), record_batch(base_offset=3)
     damaged = record_batch(base_offset=2)
     damaged[-1] ^= 1
-    for records in (good + damaged, good + gap, bytes(good)[:-1], record_batch(base_offset=0)):
+    zeros = bytes(100)  # they look like the old record format v0
+    for records in (good + damaged, good + zeros, good + gap, bytes(good)[:-1], record_batch(base_offset=0)):
         with pytest.raises(CorruptRecordError):
             log.append_as_follower(bytes(records))
         assert log.log_end_offset == 1
