@@ -233,7 +233,10 @@ class DurabilityOracle:
         self._damage.image = image
         if new.evidence.is_unconfirmed:
             self._presumed_complete.discard(key)
-            if not set(new.conflicting_replicas).isdisjoint(new.uncompared_replicas):
+        # If an election finds the conflict, only the state before it shows that the replica was late.
+        for state in filter(None, (old, new)):
+            is_late = not set(new.conflicting_replicas).isdisjoint(state.uncompared_replicas)
+            if is_late and state.evidence.is_unconfirmed:
                 self._in_doubt.add(key)
         if not new.conflicting_replicas:
             self._in_doubt.discard(key)
