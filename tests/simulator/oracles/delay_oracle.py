@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from klamm.broker.delays.mover import Mover
 from klamm.broker.peers.forwarder import Forwarder
+from klamm.cluster.partition import PartitionImage
+from klamm.controller.decisions.election import PartitionChange
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.records.codec import read_batch
 from simulator.worlds.share_clients import JOBS
@@ -23,9 +25,11 @@ class DelayOracle:
         self._world = world
         self._finished: Counter[TopicIdPartition] = Counter()  # the end of the last step that has ended
         self.acknowledged: list[bytes] = []
+        self.out_of_sync_leaders = 0
         world.hooks.around(Forwarder, "append", self._append)
         world.hooks.around(Mover, "_move_batches", self._read)
         world.hooks.around(Mover, "_finish", self._finish)
+        world.hooks.after(PartitionChange, "build", self._partition_changed)
 
     def _append(
         self,
@@ -54,6 +58,17 @@ class DelayOracle:
     async def _finish(self, finish: Callable[..., Awaitable[None]], mover: Mover, *given: Any) -> None:
         await finish(mover, *given)
         self._finished[mover.name] = max(self._finished[mover.name], given[2])
+
+    def _partition_changed(self, new: PartitionImage | None, change: PartitionChange) -> None:
+        """A replica that was out of sync can win a comparison of logs, although it has missed deletions."""
+        if new is None or new.leader is None or change.comparison is None:
+            return
+        old = change.partition
+        name = TopicIdPartition(new.topic_id, new.partition)
+        was_in_sync = new.leader in (*old.isr, *old.eligible_leader_replicas)
+        if name in self._finished and not was_in_sync:
+            del self._finished[name]
+            self.out_of_sync_leaders += 1
 
     def check_end(self, values: Iterable[bytes]) -> None:
         """`values` are those of all records in the topic."""

@@ -10,3 +10,8 @@ from simulator.worlds.delays import play
 def test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused(seed: int) -> None:
     world = play(seed)
     assert world.delays.acknowledged and world.retries.copies_delivered
+
+
+def test_a_leader_that_was_out_of_sync_may_repeat_a_step_but_loses_nothing() -> None:
+    world = play(703)
+    assert world.delays.out_of_sync_leaders, "this seed no longer elects such a leader, so choose another"
