@@ -45,6 +45,8 @@ class Reader:
         self._command = [sys.executable, "-P", str(program), library, servers, reset]
         if library == "java":
             arguments = ["--bootstrap-server", servers, "--topic", TOPIC, "--group", library]
+            # As docs/operations/offset-gaps.md advises: with this check, version 4.4.0 sometimes stalls or fails.
+            arguments += ["--command-property", "metadata.cluster.check.enable=false"]
             if reset == "earliest":
                 arguments.append("--from-beginning")
             self._command = KafkaTools().command("kafka-console-consumer", *arguments)
