@@ -12,12 +12,12 @@ import struct
 import threading
 import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import psutil
 from benchmarks import loads, usage, wire
@@ -34,6 +34,10 @@ GROUP: Final = "group"
 TIMEOUT: Final = timedelta(minutes=2)
 PING_SECONDS: Final = 0.02
 SETTINGS: Final = {"offsets.topic.num.partitions": "1", "log.cleaner.enable": "false"}
+LARGE_GROUPS: Final = {**SETTINGS, "group.share.max.size": "500"}
+ASSIGNMENT_INTERVALS: Final = {
+    f"group.{protocol}.assignment.interval.ms": "1000" for protocol in ("consumer", "share", "streams")
+}
 AUTHORIZER: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
@@ -48,10 +52,12 @@ _OFFSET_AND_LENGTH: Final = struct.Struct(">qi")
 def cliffs(work: Work) -> Iterator[Sample]:
     """One node loads a million uncompacted commits, forms groups of 500 members, manages 10,000 ACLs, starts after
     kill -9 with a full segment of one-record batches, and recompresses a million records. Each runs at a tenth of that
-    size first. Another client sends a request every 20 ms, and its longest wait is the stall."""
+    size first, and the groups also run with an assignment interval. Another client sends a request every 20 ms, and
+    its longest wait is the stall."""
     probes = (
         (_commits, 1_000_000, SETTINGS),
-        (_groups, 500, {**SETTINGS, "group.share.max.size": "500"}),
+        (_groups, 500, LARGE_GROUPS),
+        (_groups_with_interval, 500, {**LARGE_GROUPS, **ASSIGNMENT_INTERVALS}),
         (_acls, 10_000, AUTHORIZER),
         (_unclean_start, SEGMENT_BATCHES, SETTINGS),
         (_recompression, 1_000_000, SETTINGS),
@@ -103,10 +109,15 @@ def _groups(work: Work, size: int) -> list[Sample]:
         with _measured(work, f"{size:,} KIP-848 members with a pattern", samples):
             _form_consumer_group(members, partitions * len(topics), subscribed_topic_regex="events-.*")
         with _measured(work, f"{size:,} share members", samples):
-            _join_and_leave(members, "share_group_heartbeat", 1, {"subscribed_topic_names": topics})
+            _form_share_group(members, topics)
         with _measured(work, f"{size:,} streams members", samples):
-            _join_and_leave_streams_group(members, topics)
+            _form_streams_group(members, partitions * len(topics), topics)
     return samples
+
+
+def _groups_with_interval(work: Work, size: int) -> list[Sample]:
+    """Measures the same groups on a node that has `ASSIGNMENT_INTERVALS`, under names of their own."""
+    return [sample._replace(figure=f"interval of 1 s, {sample.figure}") for sample in _groups(work, size)]
 
 
 def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
@@ -139,35 +150,47 @@ def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...
 
 
 def _form_consumer_group(members: Sequence[socket.socket], partitions: int, **subscription: object) -> None:
-    """Sends heartbeats until the partitions are spread evenly. Then all members leave at once."""
     api = "consumer_group_heartbeat"
-    group = uuid.uuid4().hex
-    states: list[dict[str, Any]] = [
-        {"group_id": group, "member_id": uuid.uuid4().hex, "member_epoch": 0, "topic_partitions": ()} for _ in members
-    ]
-    unchanged = {"subscribed_topic_names": None}
-    joining = {**unchanged, **subscription, "rebalance_timeout": TIMEOUT}
 
-    def heartbeats_show_balance() -> bool:
-        requests = [{**state, **(unchanged if state["member_epoch"] else joining)} for state in states]
-        responses = _call_all(members, api, 1, requests)
-        _check(responses)
-        for state, response in zip(states, responses, strict=True):
-            state["member_epoch"] = response.member_epoch
-            if response.assignment is not None:
-                state["topic_partitions"] = tuple(
-                    part(api, 1, "TopicPartitions", topic_id=topic.topic_id, partitions=topic.partitions)
-                    for topic in response.assignment.topic_partitions
-                )
-        counts = [sum(len(topic.partitions) for topic in state["topic_partitions"]) for state in states]
-        return sum(counts) == partitions and max(counts) - min(counts) <= 1
+    def accept(state: dict[str, Any], response: Any) -> int | None:
+        if response.assignment is None:
+            return None
+        state["topic_partitions"] = tuple(
+            part(api, 1, "TopicPartitions", topic_id=topic.topic_id, partitions=topic.partitions)
+            for topic in response.assignment.topic_partitions
+        )
+        return sum(len(topic.partitions) for topic in response.assignment.topic_partitions)
 
-    loads.wait_until(heartbeats_show_balance, what="an even assignment", poll_s=0.5)
-    _check(_call_all(members, api, 1, [{**state, **unchanged, "member_epoch": -1} for state in states]))
+    join = {**subscription, "rebalance_timeout": TIMEOUT}
+    common = {"subscribed_topic_names": None, "topic_partitions": ()}
+    _form_and_leave(members, _Heartbeat(api, 1, join, common, accept), partitions)
 
 
-def _join_and_leave_streams_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
+def _form_share_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
+    """No topic has more partitions than the group has members, so each member gets one partition of every topic."""
+
+    def accept(_state: dict[str, Any], response: Any) -> int | None:
+        if response.assignment is None:
+            return None
+        return sum(len(topic.partitions) for topic in response.assignment.topic_partitions)
+
+    join = {"subscribed_topic_names": topics}
+    common = {"subscribed_topic_names": None}
+    _form_and_leave(members, _Heartbeat("share_group_heartbeat", 1, join, common, accept), len(members) * len(topics))
+
+
+def _form_streams_group(members: Sequence[socket.socket], partitions: int, topics: tuple[str, ...]) -> None:
     api = "streams_group_heartbeat"
+
+    def accept(state: dict[str, Any], response: Any) -> int | None:
+        if response.active_tasks is None:
+            return None
+        state["active_tasks"] = tuple(
+            part(api, 0, "TaskIds", subtopology_id=tasks.subtopology_id, partitions=tasks.partitions)
+            for tasks in response.active_tasks
+        )
+        return sum(len(tasks.partitions) for tasks in response.active_tasks)
+
     stateless = dict.fromkeys(("state_changelog_topics", "repartition_source_topics", "copartition_groups"), ())
     subtopologies = tuple(
         part(api, 0, "Subtopology", subtopology_id=topic, source_topics=(topic,), **stateless) for topic in topics
@@ -182,17 +205,43 @@ def _join_and_leave_streams_group(members: Sequence[socket.socket], topics: tupl
         **dict.fromkeys(("active_tasks", "standby_tasks", "warmup_tasks"), ()),
         **dict.fromkeys(("client_tags", "task_offsets", "task_end_offsets")),
     }
-    _join_and_leave(members, api, 0, join, **common)
+    _form_and_leave(members, _Heartbeat(api, 0, join, common, accept), partitions)
 
 
-def _join_and_leave(
-    members: Sequence[socket.socket], api: str, version: int, join: Mapping[str, object], **common: object
-) -> None:
-    """All members join a new group at once, with the fields in `join`. Then they leave at once."""
+class _Heartbeat(NamedTuple):
+    """The heartbeat request of one kind of group."""
+
+    api: str
+    version: int
+    join_fields: Mapping[str, object]
+    common_fields: Mapping[str, object]
+    accept: Callable[[dict[str, Any], Any], int | None]
+    """Updates a member's fields from a response. Returns the size of its assignment, or None if that is unchanged."""
+
+
+def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, partitions: int) -> None:
+    """All members join a new group at once, send heartbeats until the partitions are spread evenly, and leave."""
     group = uuid.uuid4().hex
-    requests = [{"group_id": group, "member_id": uuid.uuid4().hex, **common} for _ in members]
-    _check(_call_all(members, api, version, [{**request, **join, "member_epoch": 0} for request in requests]))
-    _check(_call_all(members, api, version, [{**request, "member_epoch": -1} for request in requests]))
+    states: list[dict[str, Any]] = [
+        {"group_id": group, "member_id": uuid.uuid4().hex, "member_epoch": 0, **heartbeat.common_fields}
+        for _ in members
+    ]
+    counts = [0] * len(members)
+
+    def heartbeats_show_balance() -> bool:
+        requests = [state if state["member_epoch"] else {**state, **heartbeat.join_fields} for state in states]
+        responses = _call_all(members, heartbeat.api, heartbeat.version, requests)
+        _check(responses)
+        for index, (state, response) in enumerate(zip(states, responses, strict=True)):
+            state["member_epoch"] = response.member_epoch
+            count = heartbeat.accept(state, response)
+            if count is not None:
+                counts[index] = count
+        return sum(counts) == partitions and max(counts) - min(counts) <= 1
+
+    loads.wait_until(heartbeats_show_balance, what="an even assignment", poll_s=0.5)
+    leaves = [{**state, "member_epoch": -1} for state in states]
+    _check(_call_all(members, heartbeat.api, heartbeat.version, leaves))
 
 
 def _acls(work: Work, count: int) -> list[Sample]:
