@@ -23,7 +23,7 @@ concurrency:
 jobs:
   linux:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150 # a full run takes up to 90 on two cores
     env:
       FULL: ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}
     steps:
