@@ -14,7 +14,7 @@ PROGRAMS = {name for name in FILES if not name.startswith(PROJECTS)}
 
 
 def test_a_test_runs_each_example() -> None:
-    tests = (ROOT / "tests" / "integration" / "test_examples.py").read_text(encoding="utf-8")
+    tests = (ROOT / "tests" / "integration" / "sdk" / "test_examples.py").read_text(encoding="utf-8")
     assert set(re.findall(r'\bexample\("([^"]+)"\)', tests)) == PROGRAMS
 
 

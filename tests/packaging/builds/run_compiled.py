@@ -20,7 +20,7 @@ COMMAND: Final = "import sys; sys.argv[0] = 'klamm'; from klamm.cli.app import m
 TESTS: Final = ("tests/unit", "tests/smoke", "tests/integration", "tests/contract", "tests/simulator")
 SHORT_TESTS: Final = (
     "tests/smoke/test_build.py",
-    "tests/integration/test_client.py",
+    "tests/integration/sdk/test_client.py",
     "tests/packaging/test_compiled_classes.py",
     "tests/unit/client",
     "tests/unit/proto",

@@ -1,4 +1,4 @@
-"""What `klamm quotas` makes of its arguments. tests/integration/test_access.py runs it against a cluster."""
+"""What `klamm quotas` makes of its arguments. tests/integration/security/test_access.py runs it against a cluster."""
 
 from __future__ import annotations
 

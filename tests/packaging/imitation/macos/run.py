@@ -20,11 +20,11 @@ OPEN_FILES = 256
 """The soft limit in a terminal of macOS."""
 TESTS = (
     "tests/smoke/test_cluster.py",
-    "tests/integration/test_cut_off.py",
-    "tests/integration/test_local_cluster.py",
-    "tests/integration/test_schema_sandbox.py",
-    "tests/integration/test_secure_up.py",
-    "tests/integration/test_spare_cluster.py",
+    "tests/integration/cluster/test_cut_off.py",
+    "tests/integration/cluster/test_local_cluster.py",
+    "tests/integration/schemas/test_schema_sandbox.py",
+    "tests/integration/security/test_secure_up.py",
+    "tests/integration/testing/test_spare_cluster.py",
     "tests/integration/testing/test_faults.py",
     "tests/integration/testing/test_healing.py",
     "tests/integration/testing/test_sessions.py",

@@ -1,4 +1,4 @@
-"""Runs under the imitation of Windows, started by tests/integration/test_like_windows.py, whose cluster it uses."""
+"""Runs under the imitation of Windows, started by tests/integration/sdk/test_like_windows.py, whose cluster it uses."""
 
 from __future__ import annotations
 

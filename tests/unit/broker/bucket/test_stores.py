@@ -1,4 +1,4 @@
-"""The settings of a bucket, and how its stores fail. tests/integration/test_object_stores.py has their promises."""
+"""The settings of a bucket, and how its stores fail. test_object_stores.py tests real stores."""
 
 from __future__ import annotations
 

@@ -9,12 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness.repository import ROOT
 from harness.samples import SDK_SERVERS, run_shell, sample
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
-IMITATION = Path(__file__).parent.parent / "packaging" / "imitation" / "windows"
+IMITATION = ROOT / "tests" / "packaging" / "imitation" / "windows"
 
 
 @pytest.fixture(scope="module")

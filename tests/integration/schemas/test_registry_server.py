@@ -30,6 +30,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 from harness.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness.klamm_command import KLAMM
+from harness.repository import ROOT
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 from klamm.deploy.local import LocalCluster
@@ -251,7 +252,7 @@ def test_it_has_the_metrics_that_page_alerts_and_dashboard_name(setup: Setup) ->
     assert setup.ask(None, "GET /subjects").status_code == 401
     setup.shell(sample("registry-monitoring"))
     texts = [(setup.folder / name).read_text() for name in ("registry-alerts.yml", "registry-dashboard.json")]
-    page = (Path(__file__).parents[2] / "docs/operations/registry.md").read_text()
+    page = (ROOT / "docs/operations/registry.md").read_text()
     served = set(re.findall(r"klamm_registry_\w+", httpx.get(f"{setup.monitoring}/metrics").text))
     assert set(re.findall(r"klamm_registry_\w+", " ".join([*texts, page]))) <= served
     if shutil.which("promtool"):
