@@ -12,8 +12,8 @@ from klamm.client import ConfigResource
 from klamm.proto.errors import KafkaError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.machine.bucket import SimulatedBucket
-from simulator.tests.test_tiered_topics import Tiered, with_topic
 from simulator.worlds.cluster import BrokerNode
+from simulator.worlds.tiered_topic import Tiered, with_topic
 
 
 def fault_messages(it: Tiered) -> dict[int, str]:

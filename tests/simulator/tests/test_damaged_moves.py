@@ -10,8 +10,8 @@ from klamm.client import AsyncAdmin
 from klamm.client.operations.verify.cluster import verify
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import TopicPartition
-from simulator.tests.test_problems import as_client, flip_bit, problems_of, seen_at_broker_1, start
 from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.reported_problems import as_client, flip_bit, problems_of, seen_at_broker_1, start
 
 
 async def move(world: ClusterWorld, replicas: list[int] | None) -> None:

@@ -13,8 +13,9 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.tests.test_rounds import TIERED, Cluster, T, numbered, run
+from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.restore import empty_cluster, machine_of, rounds_of, start
+from simulator.worlds.tiered_topic import TIERED, T
 
 NO_UPLOADS = {"remote.log.copy.disable": "true", "local.retention.bytes": "-2"}
 

@@ -11,8 +11,9 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import only_cluster
 from klamm.deploy.node.restore_check import check_restore
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.tests.test_rounds import TIERED, Cluster, T, numbered, run
+from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.restore import as_client, rounds_of
+from simulator.worlds.tiered_topic import TIERED, T
 
 SMALL_SEGMENTS = {"segment.bytes": "1000"}
 COMPACTED = {**SMALL_SEGMENTS, "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}

@@ -12,8 +12,8 @@ from klamm.client import AsyncAdmin, NewTopic
 from klamm.client.operations.archive.topic_restore import TopicRestore
 from klamm.proto.copies import COPY_OF
 from simulator.lone_client import simulate_client
-from simulator.tests.test_restore import ORDERS, Operator
 from simulator.worlds.cluster import ClusterWorld
+from simulator.worlds.folder_backup import ORDERS, Operator
 
 Test = Callable[[Operator, ClusterWorld], Awaitable[None]]
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -11,14 +10,11 @@ from unittest.mock import patch
 import pytest
 from klamm.client import (
     AsyncAdmin,
-    AsyncConsumer,
-    AsyncProducer,
     ConfigResource,
     KafkaConfigurationError,
     KafkaError,
     NewTopic,
 )
-from klamm.client import TopicPartition as Partition
 from klamm.client.operations.archive import archive as archiving
 from klamm.client.operations.archive import restore as restoring
 from klamm.client.operations.archive.archive import Archive
@@ -28,61 +24,9 @@ from klamm.client.operations.archive.settings import read_group_settings
 from klamm.client.queue_settings import COPY_RECORD, DEAD_LETTER_TOPIC, START, TAKES_DEAD_LETTERS, TOPICS, author_keys
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import ClusterAuthorizationFailedError
-from klamm.proto.offset_gaps import offsets_between
 from klamm.proto.records.batch import COMPRESSION_NAMES, batches
 from simulator.lone_client import simulate_client
-
-ORDERS = Partition("orders", 0)
-APPEND_COPY = AsyncAdmin.append_copy
-
-
-class Operator:
-    """Works with the topic `orders`, which has one partition."""
-
-    def __init__(self, settings: dict[str, Any], admin: AsyncAdmin, folder: Path) -> None:
-        self.settings, self.admin, self.folder = settings, admin, folder
-
-    async def write(self, numbers: Iterable[int], transaction: str | None = None) -> None:
-        async with AsyncProducer(**self.settings, transactional_id=transaction) as producer:
-            if transaction:
-                await producer.begin_transaction()
-            for number in numbers:
-                await producer.send_and_wait("orders", b"%03d" % number * 30, b"%d" % number, [("n", b"1")])
-            if transaction:
-                await (producer.commit_transaction() if transaction == "commit" else producer.abort_transaction())
-                await asyncio.sleep(1)  # for the marker, in simulated time
-
-    async def log(self) -> tuple[int, int, list[tuple[Any, ...]]]:
-        """The start, the end without the gaps of restores, and the committed records."""
-        async with AsyncConsumer(**self.settings, isolation_level="read_committed") as consumer:
-            start, end = await consumer.beginning_offsets([ORDERS]), await consumer.end_offsets([ORDERS])
-            consumer.assign([ORDERS])
-            consumer.seek(ORDERS, start[ORDERS])
-            found = []
-            while await consumer.position(ORDERS) < end[ORDERS]:
-                found += (await consumer.poll(100)).get(ORDERS, [])
-        (topic,) = await self.admin.describe_topics(["orders"])
-        used = offsets_between(0, end[ORDERS], topic.partitions[0].gaps)
-        return start[ORDERS], used, [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
-
-    async def back_up_and_delete(self) -> tuple[int, int, list[tuple[Any, ...]]]:
-        await back_up(self.folder, **self.settings)
-        log = await self.log()
-        await self.admin.delete_topics(["orders"])
-        return log
-
-    async def restore(self) -> int:
-        return (await restore(self.folder, **self.settings)).records
-
-    async def restore_a_part(self) -> None:
-        async def append(admin: AsyncAdmin, *arguments: Any, **more: Any) -> int:
-            if arguments[2] > 0:
-                raise InterruptedError
-            return await APPEND_COPY(admin, *arguments, **more)
-
-        with pytest.MonkeyPatch.context() as patch, pytest.raises(InterruptedError):
-            patch.setattr(AsyncAdmin, "append_copy", append)
-            await self.restore()
+from simulator.worlds.folder_backup import APPEND_COPY, ORDERS, Operator
 
 
 def run(folder: Path, test: Callable[[Operator], Awaitable[None]], topic_settings: Any = None) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import ANY, AsyncMock, Mock
 
@@ -17,11 +16,9 @@ from klamm.broker.tiering.rounds import Rounds
 from klamm.cli.archive import _parse_at
 from klamm.client import (
     AccessControlEntry,
-    AsyncAdmin,
     AsyncProducer,
     AsyncShareConsumer,
     ClientQuota,
-    NewTopic,
     Operation,
     PatternType,
     Permission,
@@ -31,103 +28,18 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.deploy.node.restore import _describe
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.offset_gaps import OFFSET_GAPS, Gaps
-from klamm.proto.problems_pb2 import Problem, ProblemKind
+from klamm.proto.offset_gaps import OFFSET_GAPS
 from klamm.proto.rounds_pb2 import RoundResponse
-from simulator.schedule import AUTHORIZER
+from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.cluster import ClusterWorld, simulate
-from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, read, rounds_of, start
-
-T = TopicPartition("t", 0)
-TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
+from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, rounds_of, start
+from simulator.worlds.tiered_topic import TIERED, T
 
 
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", (6, *range(6), 7))
 def test_b13_and_b14_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
     play(seed)
-
-
-class Cluster:
-    """A cluster whose records have their numbers as values."""
-
-    def __init__(self, world: ClusterWorld) -> None:
-        self.world, self.bucket = world, world.bucket
-
-    async def admin(self, call: Callable[[AsyncAdmin], Awaitable[Any]]) -> Any:
-        async def work() -> Any:
-            async with AsyncAdmin(bootstrap_servers=self.world.bootstrap_servers) as admin:
-                return await call(admin)
-
-        return await as_client(self.world, work())
-
-    async def create(self, settings: dict[str, str] | None = None, name: str = "t", on: int | None = None) -> None:
-        topic = NewTopic(name, 1, 1, {}, settings or {}) if on is None else NewTopic(name, -1, -1, {0: [on]})
-        await self.admin(lambda admin: admin.create_topics([topic]))
-
-    async def write(self, numbers: range, topic: str = "t", *, in_one_batch: bool = False) -> None:
-        async def work() -> None:
-            async with AsyncProducer(bootstrap_servers=self.world.bootstrap_servers, linger_ms=5) as producer:
-                for number in numbers:
-                    sent = await producer.send(topic, b"%0100d" % number)
-                    if not in_one_batch:
-                        await sent
-
-        await as_client(self.world, work())
-
-    def gaps(self, partition: TopicPartition = T) -> Gaps:
-        return rounds_of(self.world)._metadata.image.offset_gaps(*partition)
-
-    async def values(self, partition: TopicPartition = T) -> dict[int, int]:
-        found = await as_client(self.world, read(self.world, partition))
-        return {offset: int(value) for offset, (_, value) in found[partition].items()}
-
-    async def back_up(self) -> None:
-        await self.world.until(lambda: rounds_of(self.world).is_in_charge, "the first broker is active")
-        process = self.world.brokers[min(self.world.brokers)].process
-        assert process is not None
-        await process.run(self.world.loop.create_task, rounds_of(self.world).back_up(30_000))
-
-    def lose(self) -> Cluster:
-        """Returns other machines, which are empty."""
-        for node in self.world.nodes:
-            node.kill()
-        number = max(self.world.brokers) + 1
-        return Cluster(empty_cluster(self.world, number, range(number, number + 1)))
-
-    async def restored(self, **arguments: Any) -> Cluster:
-        other = self.lose()
-        await machine_of(other.world).restore(**arguments)
-        await start(other.world)
-        return other
-
-    def problems(self, kind: int) -> list[Problem]:
-        servers = [node.server for node in self.world.brokers.values() if node.server is not None]
-        reports = [server.components.replica_manager.partitions.problems.current() for server in servers]
-        return [problem for report in reports for problem in report if problem.kind == kind]
-
-    def is_behind(self) -> str:
-        server = self.world.brokers[1].server
-        problems = server.components.replica_manager.partitions.problems.current() if server else ()
-        return "".join(each.message for each in problems if each.kind == ProblemKind.BACKUP_BEHIND)
-
-
-def run(scenario: Callable[[Cluster], Awaitable[None]], brokers: int = 1, retention_ms: int = 86_400_000) -> None:
-    async def main(world: ClusterWorld) -> None:
-        world.broker_properties |= {
-            "remote.log.storage.url": "file:///bucket",
-            "remote.log.backup.retention.ms": str(retention_ms),
-            "log.retention.check.interval.ms": "1000",
-        }
-        world.broker_properties |= AUTHORIZER
-        world.controller_settings |= AUTHORIZER
-        world.network.is_digested = False
-        await start(world)
-        await world.until(lambda: rounds_of(world).last is not None, "the first round")
-        await scenario(Cluster(world))
-        assert not world.failures
-
-    simulate(1, main, controllers=1, brokers=brokers)
 
 
 def test_a_new_cluster_has_a_fault_until_its_first_round() -> None:
@@ -142,10 +54,6 @@ def test_a_new_cluster_has_a_fault_until_its_first_round() -> None:
         assert rounds_of(world).current_ms is not None
 
     simulate(1, main, controllers=1, brokers=1)
-
-
-def numbered(numbers: range) -> dict[int, int]:
-    return {number: number for number in numbers}
 
 
 def test_a_round_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_cluster_none() -> None:

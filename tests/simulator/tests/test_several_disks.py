@@ -21,9 +21,9 @@ from simulator.faults import image_of
 from simulator.oracles import Breach, Oracles
 from simulator.run import run_plan
 from simulator.schedule import draw, with_two_disks
-from simulator.tests.test_problems import as_client, problems_of, seen_at_broker_1, start
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.reported_problems import as_client, problems_of, seen_at_broker_1, start
 
 FIRST, SECOND = "/simulated/a", "/simulated/b"
 

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 from harness.record_batches import record_batch
 from klamm.proto.copies import COPY_OF
-from simulator.tests.test_tiered_topics import TIERED, T, Tiered, with_topic
 from simulator.worlds.tiered_copies import play
+from simulator.worlds.tiered_topic import TIERED, T, Tiered, with_topic
 
 
 @pytest.mark.full(keep=1)
