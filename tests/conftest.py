@@ -19,7 +19,7 @@ from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
 
-pytest_plugins = ["harness.parts", "harness.shared_clusters"]
+pytest_plugins = ["harness.documented", "harness.parts", "harness.shared_clusters"]
 
 settings.register_profile("klamm", deadline=None)  # a busy machine must not fail a test
 settings.load_profile("klamm")

@@ -80,7 +80,7 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/shared/member_ids.py",
         what="A response with an epoch of 2**24 or more has no member id. It would append the epoch's bytes to its id.",
-        test="test_rule_51_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore",
+        test="test_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore",
     ),
     # --- producers ---
     ClientCase(
@@ -89,7 +89,7 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/replication/client_workarounds.py",
         what="A batch behind a refused one is refused, too. Its ack would count for both.",
-        test="test_rule_17_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight",
+        test="test_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight",
     ),
     ClientCase(
         name="unknown-producer",
@@ -97,7 +97,7 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/log/producers/producer_state.py",
         what="At a later leader a new producer must begin at sequence 0. An ack would count for lost batches.",
-        test="test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
+        test="test_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
     ),
     ClientCase(
         name="early-batch",
@@ -105,7 +105,7 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/replication/client_workarounds.py",
         what="A later leader refuses a gap once with a retriable error; the usual one stops the producer.",
-        test="test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
+        test="test_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
     ),
     ClientCase(
         name="any-sequence-after-a-minute",

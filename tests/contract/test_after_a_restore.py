@@ -228,9 +228,10 @@ def needs_java() -> None:
 running_or_restarted = pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
 
 
+@pytest.mark.rules("51")
 @running_or_restarted
 @pytest.mark.usefixtures("needs_java")
-def test_rule_51_consumers_of_all_libraries_read_every_new_record(is_restarted: bool, tmp_path: Path) -> None:
+def test_consumers_of_all_libraries_read_every_new_record(is_restarted: bool, tmp_path: Path) -> None:
     with LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS) as cluster:
         create_topic(cluster, groups=GROUPS)
         with started_readers(cluster, tmp_path) as readers:
@@ -243,10 +244,11 @@ def test_rule_51_consumers_of_all_libraries_read_every_new_record(is_restarted: 
             wait_for_commits(cluster)
 
 
+@pytest.mark.rules("51")
 @running_or_restarted
 @pytest.mark.parametrize("recovery", [promoted_standby, restored_directory])
 @pytest.mark.usefixtures("needs_java")
-def test_rule_51_consumers_of_all_libraries_skip_nothing_in_another_cluster(
+def test_consumers_of_all_libraries_skip_nothing_in_another_cluster(
     recovery: Recovery, is_restarted: bool, tmp_path: Path
 ) -> None:
     with ExitStack() as stack:
@@ -276,9 +278,10 @@ class AiokafkaSkipsError(Exception):
 KNOWN_SKIP = pytest.mark.xfail(raises=AiokafkaSkipsError, strict=True, reason="a topic created again has no gap")
 
 
+@pytest.mark.rules("51")
 @pytest.mark.parametrize("is_restarted", [pytest.param(False, marks=KNOWN_SKIP), True], ids=["running", "restarted"])
 @pytest.mark.usefixtures("needs_java")
-def test_rule_51_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_round_lacked(
+def test_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_round_lacked(
     is_restarted: bool, tmp_path: Path
 ) -> None:
     """The round lacks the groups' offsets too. With "latest", each group would start at the end, like any new one."""
@@ -306,7 +309,8 @@ def test_rule_51_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_rou
         assert not skipping
 
 
-def test_rule_51_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore() -> None:
+@pytest.mark.rules("51")
+def test_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore() -> None:
     with LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS) as cluster:
         create_topic(cluster)
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
@@ -328,7 +332,8 @@ def register(cluster: LocalCluster, field: str, subject: str = "payments-value")
     return registered["id"], registered["version"]
 
 
-def test_rule_51_a_restored_registry_gives_no_id_or_version_again() -> None:
+@pytest.mark.rules("51")
+def test_a_restored_registry_gives_no_id_or_version_again() -> None:
     with LocalCluster(1, 1, combined=True, bucket=True, registry=True, settings=SETTINGS) as cluster:
         assert register(cluster, "kept") == (1, 1)
         with lost_seconds(cluster):
@@ -354,7 +359,8 @@ def test_a_standby_that_has_records_in_the_gap_of_its_restored_primary_stops() -
         assert "--again" in stopped.stdout + stopped.stderr
 
 
-def test_rule_51_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> None:
+@pytest.mark.rules("51")
+def test_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> None:
     with ExitStack() as stack:
         primary, standby = (stack.enter_context(LocalCluster(1, 1, combined=True)) for _ in range(2))
         admin = stack.enter_context(Admin(bootstrap_servers=primary.bootstrap_servers))

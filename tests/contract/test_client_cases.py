@@ -84,7 +84,8 @@ class IdempotentProducer:
         assert stored == [(0, 0), (0, 1)]
 
 
-def test_rule_17_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight(tmp_path: Path) -> None:
+@pytest.mark.rules("17")
+def test_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         gate, producer = stage.gates[1], IdempotentProducer(stage)
         stage.cluster.create_topic("t", assignments=[[1]])  # clients see it, but the broker does not lead yet
@@ -102,7 +103,8 @@ def test_rule_17_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_i
     run(tmp_path, scenario)
 
 
-def test_rule_17_librdkafka_loses_no_batch_that_the_old_leader_never_answered(tmp_path: Path) -> None:
+@pytest.mark.rules("17")
+def test_librdkafka_loses_no_batch_that_the_old_leader_never_answered(tmp_path: Path) -> None:
     """It usually waits for the old leader, but not always. So here the gate takes its second batch to the new one."""
 
     async def scenario(stage: Stage) -> None:

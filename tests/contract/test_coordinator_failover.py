@@ -6,6 +6,7 @@ import threading
 import time
 from dataclasses import dataclass, field
 
+import pytest
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from contract.kafka_clients import NEVER_FENCED_ALIVE
@@ -56,7 +57,8 @@ class Committer:
             self.violations.append(f"{found.offset} is committed, {acked} was acked, {self.tried} was tried")
 
 
-def test_rule_21_acked_commits_outlive_their_coordinators(name: str) -> None:
+@pytest.mark.rules("21")
+def test_acked_commits_outlive_their_coordinators(name: str) -> None:
     with LocalCluster(brokers=3, controllers=1, controller_config=NEVER_FENCED_ALIVE) as cluster:
         servers = cluster.kafka_bootstrap_servers
         admin = AdminClient({"bootstrap.servers": servers})

@@ -131,7 +131,8 @@ def read_committed(servers: str, topic: str, count: int) -> list[str]:
     return values
 
 
-def test_t2_an_end_that_was_held_up_does_not_end_the_next_transaction(
+@pytest.mark.rules("T2")
+def test_an_end_that_was_held_up_does_not_end_the_next_transaction(
     proxy: HoldingProxy, producer: Transactional, servers: str, name: str
 ) -> None:
     producer.begin()

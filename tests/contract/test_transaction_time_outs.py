@@ -21,12 +21,14 @@ TIMEOUT_MS = 2_000
 """Long enough for the first record on a busy machine."""
 
 
-def test_t26_requests_after_a_time_out_get_the_responses_of_apache_kafka(one_broker: LocalCluster, name: str) -> None:
+@pytest.mark.rules("T26")
+def test_requests_after_a_time_out_get_the_responses_of_apache_kafka(one_broker: LocalCluster, name: str) -> None:
     fixed_after_4_4_0 = {"commit 5": "PRODUCER_FENCED"}  # KAFKA-20785
     assert asyncio.run(responses(one_broker.kafka_bootstrap_servers, name)) == OF_KAFKA | fixed_after_4_4_0
 
 
-def test_t26_each_library_reports_that_its_producer_is_fenced(plain_cluster: LocalCluster, name: str) -> None:
+@pytest.mark.rules("T26")
+def test_each_library_reports_that_its_producer_is_fenced(plain_cluster: LocalCluster, name: str) -> None:
     asyncio.run(_commit_too_late(plain_cluster, name))
 
 
@@ -72,7 +74,8 @@ async def _commit_too_late(cluster: LocalCluster, name: str) -> None:
     await aio.stop()
 
 
-def test_t23_a_producer_of_librdkafka_that_was_replaced_stops_permanently(servers: str, name: str) -> None:
+@pytest.mark.rules("T23")
+def test_a_producer_of_librdkafka_that_was_replaced_stops_permanently(servers: str, name: str) -> None:
     """Even if its successor has written nothing yet."""
     config = {"bootstrap.servers": servers, "transactional.id": name}
     producer, successor = Producer(config), Producer(config)

@@ -94,7 +94,8 @@ def test_a_client_needs_its_password_and_a_right(cluster: LocalCluster, topic: s
     assert write(topic, [b"taken"], as_app) == [0]
 
 
-def test_rule_3_acked_records_outlive_their_leader(cluster: LocalCluster, settings: dict[str, Any], topic: str) -> None:
+@pytest.mark.rules("3")
+def test_acked_records_outlive_their_leader(cluster: LocalCluster, settings: dict[str, Any], topic: str) -> None:
     assert write(topic, VALUES[:50], settings) == list(range(50))
     leader = cluster.wait_until(lambda: cluster.leader_of(topic, 0))
     cluster.kill(leader)

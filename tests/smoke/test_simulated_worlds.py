@@ -24,23 +24,23 @@ from simulator.worlds import changing_quorum, sdk_programs
 
 WORLDS: dict[str, Callable[[int], object]] = {
     "changing_quorum": changing_quorum.play,
-    "classic_group": test_classic_groups.test_rule_22_no_partition_has_two_owners_in_one_generation_under_random_faults,
+    "classic_group": test_classic_groups.test_no_partition_has_two_owners_in_one_generation_under_random_faults,
     "cluster": test_whole_cluster.test_every_rule_holds_while_everything_fails,
     "cluster_with_kafka_clients": test_kafka_clients.test_rules_hold_while_everything_fails,
     "consumer_group": (
-        test_consumer_group_ownership.test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes
+        test_consumer_group_ownership.test_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes
     ),
-    "copies": test_copies.test_rule_48_a_copy_equals_its_source_whoever_leads,
-    "delays": test_delays.test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused,
-    "one_partition": test_leader_changes.test_rules_2_3_and_4_hold_whoever_leads_and_whatever_was_deleted,
+    "copies": test_copies.test_a_copy_equals_its_source_whoever_leads,
+    "delays": test_delays.test_delayed_records_survive_random_faults,
+    "one_partition": test_leader_changes.test_replicas_agree_whoever_leads_and_whatever_was_deleted,
     "quorum": test_quorum.play,
-    "replicas": test_replication.test_rules_1_to_9_and_12_13_17_hold_under_random_faults,
+    "replicas": test_replication.test_replicated_records_survive_random_faults,
     "sdk_programs": sdk_programs.play,
-    "streams_group": test_streams_groups.test_k1_k2_k3_k4_k5_k6_and_k7_hold_under_random_faults,
-    "shares": test_share_groups.test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged,
-    "transactional_replicas": test_transactional_replicas.test_t3_t4_t9_t10_t12_t17_and_t18_hold_under_random_faults,
+    "streams_group": test_streams_groups.test_streams_groups_survive_random_faults,
+    "shares": test_share_groups.test_share_groups_survive_random_faults,
+    "transactional_replicas": test_transactional_replicas.test_transactions_on_replicas_survive_random_faults,
     "transactions": (
-        test_transactions.test_rule_23_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved
+        test_transactions.test_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved
     ),
 }
 

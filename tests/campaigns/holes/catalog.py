@@ -178,7 +178,7 @@ OF_KLAMM: Final = (
         "",
     ),
     Hole(
-        "test_rule_29_a_fetch_session_asks_again_at_each_fetch",
+        "test_a_fetch_session_asks_again_at_each_fetch",
         _PARTITIONS,
         "generation != self._generation",
         "not self._generation",

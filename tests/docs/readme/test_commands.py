@@ -17,7 +17,8 @@ from harness.samples import sample
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.full]
 
 
-def test_rule_3_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:
+@pytest.mark.rules("3")
+def test_the_readme_works_up_to_the_demo_which_loses_no_acked_record(terminal: Terminal) -> None:
     (terminal.folder / "hello.py").write_text(page.program("from klamm.client import Consumer, Producer\n"))
     terminal.follow(*steps.START)
     terminal.follow(*steps.NEXT)

@@ -106,6 +106,7 @@ async def under_load(broker: PartitionlessBroker, work: Callable[[], Coroutine[N
     return created
 
 
+@pytest.mark.rules("31")
 def test_a_quorum_grows_is_repaired_and_shrinks_under_load(tmp_path: Path) -> None:
     async def main(growing: Growing, first: ControllerProcesses) -> None:
         broker = PartitionlessBroker(1, first.addresses[:1])  # it is never told of the others

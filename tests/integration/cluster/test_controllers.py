@@ -161,7 +161,8 @@ def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_
         asyncio.run(main(quorum))
 
 
-def test_rule_11_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: Path) -> None:
+@pytest.mark.rules("11")
+def test_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 1) as (first,):
             second = PartitionlessBroker(1, quorum.addresses)
@@ -178,7 +179,8 @@ def test_rule_11_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: P
         asyncio.run(main(quorum))
 
 
-def test_rule_11_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
+@pytest.mark.rules("11")
+def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 2, interval_ms=100) as (first, second):
             old = first.lifecycle.broker_epoch
@@ -218,7 +220,8 @@ def test_a_broker_of_another_cluster_is_refused(tmp_path: Path) -> None:
         asyncio.run(main(quorum))
 
 
-def test_rule_26_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path) -> None:
+@pytest.mark.rules("26")
+def test_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 3) as started:
             response = await started[0].create_topic("t", 3, 3)
@@ -373,7 +376,8 @@ def test_a_port_in_use_is_named(tmp_path: Path) -> None:
         assert str(quorum.nodes[0].port) in done.stderr.splitlines()[-1]
 
 
-def test_rule_25_a_corrupt_journal_stops_the_node_with_a_clear_error(tmp_path: Path) -> None:
+@pytest.mark.rules("25")
+def test_a_corrupt_journal_stops_the_node_with_a_clear_error(tmp_path: Path) -> None:
     with ControllerProcesses(tmp_path, 1) as quorum:
         node = quorum.nodes[0]
         node.kill()

@@ -25,7 +25,8 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def test_rule_10_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(cluster: LocalCluster) -> None:
+@pytest.mark.rules("10")
+def test_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("letters", 1, 3)])
     leader = cluster.leader_of("letters")

@@ -97,7 +97,8 @@ def test_active_controller_is_killed(cluster: LocalCluster) -> None:
     cluster.wait_until(lambda: cluster.describe().healthy, what="a healthy cluster")
 
 
-def test_rule_26_restart_of_a_broker_fails_no_write(cluster: LocalCluster) -> None:
+@pytest.mark.rules("26")
+def test_restart_of_a_broker_fails_no_write(cluster: LocalCluster) -> None:
     leader = _leader(cluster)
     with Producer(bootstrap_servers=cluster.bootstrap_servers, acks="all") as producer:
         futures = [producer.send(TOPIC, b"%d" % number) for number in range(100)]

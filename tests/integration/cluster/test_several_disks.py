@@ -41,7 +41,8 @@ def servers(tmp_path: Path) -> Iterator[str]:
             node.terminate()
 
 
-def test_rule_46_replicas_move_under_a_writer_and_outlast_their_old_disk(servers: str, tmp_path: Path) -> None:
+@pytest.mark.rules("46")
+def test_replicas_move_under_a_writer_and_outlast_their_old_disk(servers: str, tmp_path: Path) -> None:
     def klamm(*arguments: str) -> str:
         done = run_klamm(*arguments, "--bootstrap-servers", servers, is_known=True)
         assert done.returncode == 0, done.stdout + done.stderr

@@ -84,7 +84,8 @@ def commit(producer: Producer) -> None:
                 raise
 
 
-def test_t1_t3_committed_records_are_read_and_aborted_ones_are_not(cluster: LocalCluster, topic: str) -> None:
+@pytest.mark.rules("T1", "T3")
+def test_committed_records_are_read_and_aborted_ones_are_not(cluster: LocalCluster, topic: str) -> None:
     producer = new_producer(cluster, topic)
     producer.init_transactions(CALL_SECONDS)
     for name in ("a", "aborted", "b", "aborted too", "c"):
@@ -98,7 +99,8 @@ def test_t1_t3_committed_records_are_read_and_aborted_ones_are_not(cluster: Loca
     assert read(cluster, topic, "c", committed=False) == of_both("a", "aborted", "b", "aborted too", "c")
 
 
-def test_t9_an_open_transaction_holds_back_readers_until_it_times_out(cluster: LocalCluster, topic: str) -> None:
+@pytest.mark.rules("T9")
+def test_an_open_transaction_holds_back_readers_until_it_times_out(cluster: LocalCluster, topic: str) -> None:
     leaving = new_producer(cluster, f"{topic}-leaving", transaction_timeout_ms=2_000)
     leaving.init_transactions(CALL_SECONDS)
     leaving.begin_transaction()
@@ -113,7 +115,8 @@ def test_t9_an_open_transaction_holds_back_readers_until_it_times_out(cluster: L
         leaving.commit_transaction(CALL_SECONDS)
 
 
-def test_t23_the_next_producer_of_an_id_ends_what_the_one_before_began(cluster: LocalCluster, topic: str) -> None:
+@pytest.mark.rules("T23")
+def test_the_next_producer_of_an_id_ends_what_the_one_before_began(cluster: LocalCluster, topic: str) -> None:
     first, second = new_producer(cluster, topic), new_producer(cluster, topic)
     first.init_transactions(CALL_SECONDS)
     first.begin_transaction()
@@ -128,7 +131,8 @@ def test_t23_the_next_producer_of_an_id_ends_what_the_one_before_began(cluster: 
     assert read(cluster, topic, "second") == of_both("second")
 
 
-def test_t31_offsets_are_committed_with_the_records(cluster: LocalCluster, topic: str) -> None:
+@pytest.mark.rules("T31")
+def test_offsets_are_committed_with_the_records(cluster: LocalCluster, topic: str) -> None:
     producer = new_producer(cluster, topic)
     producer.init_transactions(CALL_SECONDS)
     consumer = Consumer({"bootstrap.servers": cluster.kafka_bootstrap_servers, "group.id": topic})
@@ -151,9 +155,10 @@ def coordinator_of(cluster: LocalCluster, transactional_id: str) -> int:
     return cluster.wait_until(lambda: cluster.leader_of("__transaction_state", number))
 
 
+@pytest.mark.rules("T1", "T4")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("victim", ["coordinator", "leader"])
-def test_t1_t4_a_transaction_outlives_a_broker_that_is_killed_between_any_two_steps(
+def test_a_transaction_outlives_a_broker_that_is_killed_between_any_two_steps(
     cluster: LocalCluster, topic: str, victim: str
 ) -> None:
     producer = new_producer(cluster, topic)
@@ -192,7 +197,8 @@ def transact(producer: Producer, topic: str, name: str, between: Callable[[str],
     between("committed")
 
 
-def test_t25_t29_all_brokers_restart_and_the_producer_goes_on(cluster: LocalCluster, topic: str) -> None:
+@pytest.mark.rules("T25", "T29")
+def test_all_brokers_restart_and_the_producer_goes_on(cluster: LocalCluster, topic: str) -> None:
     producer = new_producer(cluster, topic)
     producer.init_transactions(CALL_SECONDS)
     names: Sequence[str] = [f"broker {broker} stopped" for broker in (1, 2, 3)]

@@ -43,7 +43,8 @@ def _wait_until_fenced(cluster: LocalCluster, admin: Admin, broker_id: int) -> N
     )
 
 
-def test_rule_3_18_19_everything_killed_at_once_loses_nothing(cluster: LocalCluster, admin: Admin) -> None:
+@pytest.mark.rules("3", "18", "19")
+def test_everything_killed_at_once_loses_nothing(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "power", 1, 2, 3)
     records = AckedRecords(cluster, "power")
     records.produce(50)
@@ -58,7 +59,8 @@ def test_rule_3_18_19_everything_killed_at_once_loses_nothing(cluster: LocalClus
     records.assert_all_there()
 
 
-def test_rule_19_a_broker_that_lost_its_disk_fills_up_before_it_leads(cluster: LocalCluster, admin: Admin) -> None:
+@pytest.mark.rules("19")
+def test_a_broker_that_lost_its_disk_fills_up_before_it_leads(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "disk", 1, 2, 3)
     records = AckedRecords(cluster, "disk")
     records.produce(30)
@@ -74,7 +76,8 @@ def test_rule_19_a_broker_that_lost_its_disk_fills_up_before_it_leads(cluster: L
     records.assert_all_there()
 
 
-def test_rule_19_a_lost_disk_never_leads_while_another_holds_the_data(cluster: LocalCluster, admin: Admin) -> None:
+@pytest.mark.rules("19")
+def test_a_lost_disk_never_leads_while_another_holds_the_data(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "sole", 1, 2, min_insync_replicas="1")
     records = AckedRecords(cluster, "sole")
     wait_for_isr(cluster, "sole", [1, 2])
@@ -91,7 +94,8 @@ def test_rule_19_a_lost_disk_never_leads_while_another_holds_the_data(cluster: L
     records.assert_all_there()
 
 
-def test_rule_19_a_disk_that_is_not_mounted_costs_no_last_copy(cluster: LocalCluster, admin: Admin) -> None:
+@pytest.mark.rules("19")
+def test_a_disk_that_is_not_mounted_costs_no_last_copy(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "alone", 2)
     records = AckedRecords(cluster, "alone")
     records.produce(20)
@@ -145,7 +149,8 @@ def test_a_reassignment_that_cannot_end_is_cancelled(cluster: LocalCluster, admi
     records.assert_all_there()
 
 
-def test_rule_15_a_topic_made_again_is_another_one(cluster: LocalCluster, admin: Admin) -> None:
+@pytest.mark.rules("15")
+def test_a_topic_made_again_is_another_one(cluster: LocalCluster, admin: Admin) -> None:
     make(admin, "phoenix", 1, 2, 3)
     AckedRecords(cluster, "phoenix").produce(10)
     (old,) = admin.describe_topics(["phoenix"])

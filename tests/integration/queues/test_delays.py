@@ -36,7 +36,8 @@ def values(klamm: Kit) -> set[bytes | None]:
     return {record.value for record in klamm.topic("mails").records()}
 
 
-def test_d1_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, tmp_path: Path) -> None:
+@pytest.mark.rules("D1")
+def test_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, tmp_path: Path) -> None:
     run_shell(sample("delay-command"), tmp_path)
     run_python(sample("delay-send"), tmp_path, klamm.environment())
     run_python(sample("delay-confluent", {KAFKA_SERVERS: klamm.bootstrap_servers}), tmp_path)
@@ -65,7 +66,8 @@ def test_d1_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Ki
     assert b"afterwards" in values(klamm)
 
 
-def test_d5_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
+@pytest.mark.rules("D5")
+def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
     queue, audit = klamm.queue("mailers", "mails", attempts=3, backoff_s=600), klamm.queue("audit", "mails")
     klamm.topic("mails").seed(["ann"])
     with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=30_000) as worker:
@@ -166,6 +168,7 @@ def test_what_cannot_be_delivered_is_refused(klamm: Kit) -> None:
         klamm.wait_until(lambda: "was deleted" in str(admin.describe_cluster().problems.faults))
 
 
+@pytest.mark.work_for_users("Delivering a delayed record")
 def test_write_on_the_topic_covers_its_inbox_and_nothing_else_does(secure_cluster: LocalCluster) -> None:
     own, other = (f"delays-{uuid4().hex[:8]}" for _ in range(2))
     secure_cluster.allow("app", "all", topic=f"{other}.delayed")
@@ -184,6 +187,7 @@ def test_write_on_the_topic_covers_its_inbox_and_nothing_else_does(secure_cluste
         admin.delete_topics(name + suffix for name in (own, other) for suffix in (".delayed", ".ladder", ""))
 
 
+@pytest.mark.work_for_users("Retrying a released job")
 def test_a_reader_delays_jobs_only_in_the_topics_of_its_queue(secure_cluster: LocalCluster) -> None:
     queue = f"delays-{uuid4().hex[:8]}"
     own = f"{queue}-own"
@@ -206,6 +210,7 @@ def test_a_reader_delays_jobs_only_in_the_topics_of_its_queue(secure_cluster: Lo
         admin.delete_topics(name for name in admin.list_topics() if queue in name)
 
 
+@pytest.mark.work_for_users("Delivering a delayed record")
 @pytest.mark.klamm_allow_warnings("refused_records")
 def test_a_full_inbox_refuses_records_until_its_ladder_is_emptied(klamm: Kit, tmp_path: Path) -> None:
     def is_taken(value: bytes) -> bool:

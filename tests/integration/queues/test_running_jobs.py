@@ -56,8 +56,9 @@ def next_job(queue: ShareConsumer) -> Job:
     return job
 
 
+@pytest.mark.rules("S11")
 @pytest.mark.full
-def test_s11_a_job_that_holds_the_gil_keeps_its_lock_unless_it_has_timed_out(klamm: Kit) -> None:
+def test_a_job_that_holds_the_gil_keeps_its_lock_unless_it_has_timed_out(klamm: Kit) -> None:
     """The second job begins later, and outlasts a whole lock. So the first has outlasted one too."""
     prepare_queue(klamm, lock_ms=2_000)
     with worker_that_holds_the_gil() as patient:
@@ -69,8 +70,9 @@ def test_s11_a_job_that_holds_the_gil_keeps_its_lock_unless_it_has_timed_out(kla
             assert patient.returncode == 0  # its accept was stored
 
 
+@pytest.mark.rules("S11")
 @pytest.mark.full
-def test_s11_a_suspended_worker_loses_its_job_long_before_the_lock_would_end(klamm: Kit) -> None:
+def test_a_suspended_worker_loses_its_job_long_before_the_lock_would_end(klamm: Kit) -> None:
     prepare_queue(klamm, lock_ms=3_600_000)
     with worker_that_holds_the_gil() as program, ShareConsumer("mails", group_id="mails") as queue:
         program.send_signal(signal.SIGSTOP)
@@ -78,7 +80,8 @@ def test_s11_a_suspended_worker_loses_its_job_long_before_the_lock_would_end(kla
             assert (job.value, job.delivery_count) == (b"first", 2)
 
 
-def test_s11_moving_the_time_does_not_end_the_lock_of_a_connected_worker(klamm: Kit) -> None:
+@pytest.mark.rules("S11")
+def test_moving_the_time_does_not_end_the_lock_of_a_connected_worker(klamm: Kit) -> None:
     prepare_queue(klamm, lock_ms=30_000)
     with ShareConsumer("mails", group_id="mails") as queue:
         job = next_job(queue)
@@ -86,9 +89,10 @@ def test_s11_moving_the_time_does_not_end_the_lock_of_a_connected_worker(klamm: 
         job.accept().get()
 
 
+@pytest.mark.rules("S10")
 @pytest.mark.full
 @pytest.mark.parametrize("stop", [LocalCluster.stop_node, LocalCluster.kill])
-def test_s10_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> None:
+def test_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> None:
     """Each broker is stopped in turn, and so are the leaders, the coordinator and the brokers with the streams."""
     settings = {"offsets.topic.num.partitions": 1}
     with LocalCluster(brokers=3, controllers=1, spare=False, broker_config=settings) as cluster:

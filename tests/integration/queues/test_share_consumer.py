@@ -160,7 +160,8 @@ def test_no_partition_is_reserved_for_a_worker_of_the_sdk(klamm: Kit) -> None:
         assert len(wait_for(assignment)) == 2
 
 
-def test_s10_a_worker_keeps_its_job_when_its_broker_stops_and_goes_on_at_another(klamm: Kit) -> None:
+@pytest.mark.rules("S10")
+def test_a_worker_keeps_its_job_when_its_broker_stops_and_goes_on_at_another(klamm: Kit) -> None:
     mails, lost = klamm.topic("mails"), list[LostJob]()
     with worker(on_lost=lost.append, concurrency=2) as queue:
         mails.seed(["done", "in work"])

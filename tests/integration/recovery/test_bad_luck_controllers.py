@@ -170,8 +170,9 @@ _DAMAGES: dict[str, list[Damage]] = {
 }
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("file_name", _DAMAGES)
-def test_rule_25_a_damaged_file_stops_the_controller_with_its_name(
+def test_a_damaged_file_stops_the_controller_with_its_name(
     cluster: LocalCluster, records: AckedRecords, victim: str, file_name: str
 ) -> None:
     path = cluster.layout.node(victim).data_folder / file_name
@@ -187,7 +188,8 @@ def test_rule_25_a_damaged_file_stops_the_controller_with_its_name(
     records.assert_all_there()
 
 
-def test_rule_25_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster, victim: str) -> None:
+@pytest.mark.rules("25")
+def test_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster, victim: str) -> None:
     for file_name in (JOURNAL, SNAPSHOT, VOTES, MARKER):
         path = cluster.layout.node(victim).data_folder / file_name
         sound = path.read_bytes()
@@ -199,9 +201,10 @@ def test_rule_25_a_missing_file_stops_the_controller_with_its_name(cluster: Loca
     _change_metadata(cluster, 1)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("tail", [b"\xff" * 20, b"\x10\0\0\0" + bytes(30) + b"\1" * 5_000])
-def test_rule_18_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, victim: str, tail: bytes) -> None:
+def test_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, victim: str, tail: bytes) -> None:
     path = cluster.layout.node(victim).data_folder / JOURNAL
     logged_before = len(node_log(cluster, victim))
     data = path.read_bytes()
@@ -213,8 +216,9 @@ def test_rule_18_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalClus
     assert f"journal_tail_cut file={path}" in node_log(cluster, victim)[logged_before:]
 
 
+@pytest.mark.rules("25")
 @pytest.mark.full
-def test_rule_25_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
+def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
     """Killed, it could not note how far it had synced; but a later sync's entry follows, so this one was durable."""
     path = cluster.layout.node(victim).data_folder / JOURNAL
     cluster.start_node(victim)
@@ -235,8 +239,11 @@ def test_rule_25_an_entry_damaged_under_a_killed_controller(cluster: LocalCluste
     cluster.start_node(victim)
 
 
+@pytest.mark.rules("25")
 @pytest.mark.full
-def test_rule_25_the_way_out_works(cluster: LocalCluster, records: AckedRecords, victim: str) -> None:
+def test_a_damaged_controller_is_readmitted_as_its_error_advises(
+    cluster: LocalCluster, records: AckedRecords, victim: str
+) -> None:
     """What the error tells to do: set aside and re-admitted, it learns all and counts again."""
     node = cluster.layout.node(victim)
     path = node.data_folder / JOURNAL
@@ -259,8 +266,9 @@ def test_rule_25_the_way_out_works(cluster: LocalCluster, records: AckedRecords,
     records.assert_all_there()
 
 
+@pytest.mark.rules("25")
 @pytest.mark.full
-def test_rule_25_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalCluster, records: AckedRecords) -> None:
+def test_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalCluster, records: AckedRecords) -> None:
     """Two of three damaged: no majority, so nothing is decided; with the files back, all is there."""
     active = cluster.wait_until(cluster.active_controller, what="an active controller")
     names = [f"controller-{number}" for number in (1, 2, 3) if f"controller-{number}" != active]
@@ -282,9 +290,10 @@ def test_rule_25_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalC
         assert {f"topic-{number}" for number in range(2 * SNAPSHOT_ENTRIES)} <= set(admin.list_topics())
 
 
+@pytest.mark.rules("25")
 @pytest.mark.full
 @pytest.mark.parametrize("combined", [False, True])
-def test_rule_25_the_only_controller_waits_for_a_human(tmp_path: Path, combined: bool) -> None:
+def test_the_only_controller_waits_for_a_human(tmp_path: Path, combined: bool) -> None:
     """With another exit code systemd would start it again and again, be it a process of its own or a combined node."""
     with LocalCluster(brokers=1, controllers=1, combined=combined, data_folder=tmp_path) as cluster:
         cluster.stop()

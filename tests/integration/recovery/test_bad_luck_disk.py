@@ -79,7 +79,8 @@ def _intact_offsets(path: Path) -> list[int]:
 # --- full disks ----------------------------------------------------------------------------------------------------
 
 
-def test_rule_27_no_room_in_the_file_moves_the_leadership(cluster: LocalCluster, records: AckedRecords) -> None:
+@pytest.mark.rules("27")
+def test_no_room_in_the_file_moves_the_leadership(cluster: LocalCluster, records: AckedRecords) -> None:
     """A limit on the size of files, put on the leader while it runs and taken off again."""
     topic = records.topic_partition.topic
     records.produce(20, size=10_000)
@@ -109,7 +110,8 @@ def test_rule_27_no_room_in_the_file_moves_the_leadership(cluster: LocalCluster,
     assert f"replica_failed partition={topic}-0" in log
 
 
-def test_rule_27_the_only_replica_on_a_full_disk_refuses_and_serves_what_it_has(cluster: LocalCluster) -> None:
+@pytest.mark.rules("27")
+def test_the_only_replica_on_a_full_disk_refuses_and_serves_what_it_has(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("alone", replica_assignments={0: [1]})])
     records = AckedRecords(cluster, "alone")
@@ -152,9 +154,10 @@ def _on_small_disk(spec: NodeSpec, *, new_quorum: bool) -> Sequence[str]:
     return ["unshare", "--mount", "sh", "-c", f"{mount} && exec {shlex.join(command)}"]
 
 
+@pytest.mark.rules("27")
 @pytest.mark.full
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="needs leave to mount a tmpfs")
-def test_rule_27_a_full_disk_stops_neither_the_broker_nor_the_partition() -> None:
+def test_a_full_disk_stops_neither_the_broker_nor_the_partition() -> None:
     if not _may_mount():
         pytest.skip("may not mount a tmpfs here")
     with LocalCluster(brokers=3, controllers=1, command=_on_small_disk) as cluster:
@@ -198,10 +201,11 @@ def _flip(path: Path, where: str) -> int:
     return header.base_offset
 
 
+@pytest.mark.rules("18")
 @pytest.mark.full(keep=2)
 @pytest.mark.parametrize("where", ["head", "middle", "tail"])
 @pytest.mark.parametrize("stop", ["stopped", "killed"])
-def test_rule_18_a_bit_flipped_while_the_broker_was_down(
+def test_a_bit_flipped_while_the_broker_was_down(
     cluster: LocalCluster, records: AckedRecords, where: str, stop: str
 ) -> None:
     topic = records.topic_partition.topic
@@ -255,8 +259,9 @@ def test_a_bit_flipped_under_a_running_follower_is_never_served(
     _assert_healed(cluster, records, victim, offset)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.full
-def test_rule_39_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
+def test_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
     cluster: LocalCluster, records: AckedRecords
 ) -> None:
     topic = records.topic_partition.topic

@@ -170,7 +170,8 @@ def test_index_files(cluster: LocalCluster, alone: AckedRecords, clean: bool, da
             assert found_time.timestamp == records[0].timestamp
 
 
-def test_rule_24_a_folder_without_its_topic_id_gets_it_back(cluster: LocalCluster, shared: AckedRecords) -> None:
+@pytest.mark.rules("24")
+def test_a_folder_without_its_topic_id_gets_it_back(cluster: LocalCluster, shared: AckedRecords) -> None:
     cluster.stop_node(1)
     _tear(_folder(cluster, shared) / PARTITION_METADATA, 0.5)
     folder = _folder(cluster, shared)
@@ -227,9 +228,8 @@ def test_damaged_meta_properties(cluster: LocalCluster, alone: AckedRecords) -> 
     _goes_on(cluster, alone)
 
 
-def test_rule_19_a_folder_that_lost_its_meta_properties_is_another_disk(
-    cluster: LocalCluster, shared: AckedRecords
-) -> None:
+@pytest.mark.rules("19")
+def test_a_folder_that_lost_its_meta_properties_is_another_disk(cluster: LocalCluster, shared: AckedRecords) -> None:
     """It may hold anything: the replica joins again from what the leader has."""
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:  # a last copy would forbid it
         admin.delete_topics([topic for topic in admin.list_topics() if topic.startswith("alone-")])
@@ -257,7 +257,8 @@ def test_data_folder_of_another_broker(cluster: LocalCluster, alone: AckedRecord
     _goes_on(cluster, alone)
 
 
-def test_rule_11_a_broker_with_anothers_id(cluster: LocalCluster, alone: AckedRecords, tmp_path: Path) -> None:
+@pytest.mark.rules("11")
+def test_a_broker_with_anothers_id(cluster: LocalCluster, alone: AckedRecords, tmp_path: Path) -> None:
     pid = cluster.pid_of(1)
     message = _error_message(_run(_config(cluster, tmp_path / "twin", log_dirs=str(tmp_path / "data"))))
     assert "another running process is registered with broker id 1" in message

@@ -15,7 +15,8 @@ from typer.testing import CliRunner
 pytestmark = pytest.mark.integration
 
 
-def test_rule_44_every_command_names_records_that_cannot_be_read() -> None:
+@pytest.mark.rules("44")
+def test_every_command_names_records_that_cannot_be_read() -> None:
     with LocalCluster(brokers=1, controllers=1) as cluster:
 
         def klamm(*words: str) -> Any:

@@ -95,7 +95,8 @@ def _klamm(cluster: LocalCluster, *arguments: str) -> str:
     return done.stdout
 
 
-def test_rule_27_everything_rests_while_all_disks_are_full_and_goes_on_with_space(cluster: LocalCluster) -> None:
+@pytest.mark.rules("27")
+def test_everything_rests_while_all_disks_are_full_and_goes_on_with_space(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("orders", 1, 3)])
     orders = AckedRecords(cluster, "orders")

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from klamm.client import Admin, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 
@@ -27,7 +28,8 @@ def _write(cluster: LocalCluster, topic: str) -> int:
         return producer.send(topic, b"record").get(timeout=60).offset
 
 
-def test_rule_43_an_old_copy_is_named_by_the_status_and_recovered_with_a_report(tmp_path: Path) -> None:
+@pytest.mark.rules("43")
+def test_an_old_copy_is_named_by_the_status_and_recovered_with_a_report(tmp_path: Path) -> None:
     with LocalCluster(brokers=1, controllers=1) as cluster:
         controller, broker = cluster.layout.nodes
         shutil.copytree(controller.data_folder, tmp_path / "copy")

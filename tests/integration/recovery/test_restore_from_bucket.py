@@ -46,7 +46,8 @@ def _write(servers: str, value: bytes) -> None:
         producer.send("orders", value).get(timeout=60)
 
 
-def test_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
+@pytest.mark.rules("B14")
+def test_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
     settings = {"transaction.state.log.num.partitions": 1, "offsets.topic.num.partitions": 1}
     with LocalCluster(brokers=1, controllers=1, combined=True, bucket=True, settings=settings, spare=False) as cluster:
         servers = cluster.bootstrap_servers

@@ -21,7 +21,8 @@ def register(registry_url: str, schema: str) -> int:
         return int(json.load(response)["id"])
 
 
-def test_rule_51_a_registry_that_is_newer_than_the_backup_gives_no_id_again(tmp_path: Path) -> None:
+@pytest.mark.rules("51")
+def test_a_registry_that_is_newer_than_the_backup_gives_no_id_again(tmp_path: Path) -> None:
     with LocalCluster(1, 1, combined=True) as lost:
         with Producer(bootstrap_servers=lost.bootstrap_servers) as producer:
             producer.send("orders", b"order").get(60)

@@ -14,7 +14,8 @@ from klamm.deploy.local import LocalCluster
 pytestmark = pytest.mark.integration
 
 
-def test_rule_36_records_lost_by_an_unclean_election_are_listed_exported_and_dropped() -> None:
+@pytest.mark.rules("36")
+def test_records_lost_by_an_unclean_election_are_listed_exported_and_dropped() -> None:
     with LocalCluster(brokers=2, controllers=1) as cluster:
 
         def klamm(*arguments: str, answer: str = "") -> str:

@@ -202,8 +202,9 @@ def test_another_cluster_is_not_followed(primary: Site, standby: Site) -> None:
                 source.acls()
 
 
+@pytest.mark.rules("50")
 @pytest.mark.full
-def test_rule_50_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site, standby: Site) -> None:
+def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site, standby: Site) -> None:
     primary.kafka.create("drafts")
     standby.migrate("copy --once", primary)
     primary.admin.delete_topics(["invoices", "drafts"])
@@ -217,8 +218,9 @@ def test_rule_50_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primar
     assert "Check drafts" in warnings
 
 
+@pytest.mark.rules("50")
 @pytest.mark.full
-def test_rule_50_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Site) -> None:
+def test_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Site) -> None:
     primary.admin.ensure_delays("orders")
     standby.migrate("copy --once", primary)
     [inbox] = standby.admin.describe_topics(["orders.delayed"])

@@ -46,8 +46,9 @@ def start_and_stop(cluster: LocalCluster, topic: str) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.rules("47")
 @pytest.mark.parametrize("policy", [None, "delete", "compact"])
-def test_rule_47_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: str | None) -> None:
+def test_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: str | None) -> None:
     topic = f"new-{policy}"
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         if policy is not None:

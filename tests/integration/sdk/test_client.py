@@ -15,7 +15,8 @@ pytestmark = pytest.mark.integration
 PARTITIONS = 3
 
 
-def test_rule_3_17_faults_under_load() -> None:
+@pytest.mark.rules("3", "17")
+def test_records_are_written_once_while_leaders_fail_under_load() -> None:
     with LocalCluster(brokers=3, controllers=1) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("orders", PARTITIONS, 3)])
         stop = threading.Event()

@@ -58,7 +58,8 @@ def committed(cluster: LocalCluster, count: int) -> list[list[int]]:
     return found
 
 
-def test_t36_each_record_is_processed_once_and_in_order_whatever_is_killed() -> None:
+@pytest.mark.rules("T36")
+def test_each_record_is_processed_once_and_in_order_whatever_is_killed() -> None:
     random = Random(36)
     with LocalCluster(brokers=3, controllers=3) as cluster:
         fill(cluster)
@@ -100,7 +101,8 @@ def in_sync(cluster: LocalCluster) -> list[tuple[int, ...]]:
         return [partition.isr for partition in admin.describe_topics(["invoices"])[0].partitions]
 
 
-def test_t23_a_process_that_was_replaced_commits_nothing_more(plain_cluster: LocalCluster, fresh_topic: str) -> None:
+@pytest.mark.rules("T23")
+def test_a_process_that_was_replaced_commits_nothing_more(plain_cluster: LocalCluster, fresh_topic: str) -> None:
     settings = {"bootstrap_servers": plain_cluster.bootstrap_servers, "transactional_id": fresh_topic}
     with Producer(**settings) as old, Producer(**settings) as new:
         old.begin_transaction()
@@ -140,7 +142,8 @@ def test_readers_go_on_without_waiting_for_the_time_out_of_a_program_that_was_ki
     assert found == [b"committed", b"after"]
 
 
-def test_b8_operators_find_and_end_what_keeps_readers_waiting(plain_cluster: LocalCluster, fresh_topic: str) -> None:
+@pytest.mark.rules("B8")
+def test_operators_find_and_end_what_keeps_readers_waiting(plain_cluster: LocalCluster, fresh_topic: str) -> None:
     servers = plain_cluster.bootstrap_servers
 
     def klamm(*arguments: str) -> str:

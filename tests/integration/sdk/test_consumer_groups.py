@@ -180,8 +180,9 @@ def shared_out(workers: list[Worker]) -> bool:
     return len(owned) == len(set(owned)) == PARTITIONS and all(worker.owned for worker in workers)
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize(("auto", "strategy"), [(False, "range"), (True, "cooperative-sticky")])
-def test_rule_21_brokers_die_under_a_group_and_no_acked_record_is_missed(
+def test_brokers_die_under_a_group_and_no_acked_record_is_missed(
     cluster: LocalCluster, auto: bool, strategy: str
 ) -> None:
     create(cluster, "jobs")

@@ -5,13 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
+import pytest
 from simulator.run import run_plan
 from simulator.schedule import AUTHORIZER, Fault, draw
 
 CHANGES = ((200, "forbid"), (900, "permit"), (1_200, "forbid"), (1_300, "forbid"), (2_200, "permit"), (2_600, "calm"))
 
 
-def test_rule_29_rights_that_change_under_load_count_at_once() -> None:
+@pytest.mark.rules("29")
+def test_rights_that_change_under_load_count_at_once() -> None:
     """The oracle judges each write and read of several clients. At the end, nothing is lost."""
     drawn, random = draw(3), Random(3)
     plan = replace(

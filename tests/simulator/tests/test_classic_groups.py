@@ -12,8 +12,9 @@ SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "150"))) if ONE_SEED is None els
 SETTLE_MS = 120_000
 
 
+@pytest.mark.rules("22")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rule_22_no_partition_has_two_owners_in_one_generation_under_random_faults(seed: int) -> None:
+def test_no_partition_has_two_owners_in_one_generation_under_random_faults(seed: int) -> None:
     world = ClassicGroupWorld(seed)
     for _ in range(world.random.randint(5, 40)):
         world.run(world.random.choice((5, 20, 200, 2_000, 8_000)))

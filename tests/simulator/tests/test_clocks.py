@@ -77,8 +77,9 @@ def warnings(world: ClusterWorld) -> dict[int, str]:
     return {each.broker_id: each.message for each in server._problems.current() if each.kind == ProblemKind.CLOCK_OFF}
 
 
+@pytest.mark.rules("42")
 @pytest.mark.parametrize("broker_id", [1, 2], ids=["the leader", "a follower"])
-def test_rule_42_a_broker_whose_clock_is_ahead_deletes_nothing_and_is_reported(broker_id: int) -> None:
+def test_a_broker_whose_clock_is_ahead_deletes_nothing_and_is_reported(broker_id: int) -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         jump(WEEK_AND_A_DAY_MS, world.brokers[broker_id])
@@ -92,7 +93,8 @@ def test_rule_42_a_broker_whose_clock_is_ahead_deletes_nothing_and_is_reported(b
     simulate(1, main, controllers=1)
 
 
-def test_rule_42_the_majority_overrules_the_active_controller() -> None:
+@pytest.mark.rules("42")
+def test_the_majority_overrules_the_active_controller() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world, retention_ms="5000")
         wrong = active(world)
@@ -104,7 +106,8 @@ def test_rule_42_the_majority_overrules_the_active_controller() -> None:
     simulate(1, main, brokers=1)
 
 
-def test_rule_42_two_nodes_that_disagree_delete_nothing_until_they_agree() -> None:
+@pytest.mark.rules("42")
+def test_two_nodes_that_disagree_delete_nothing_until_they_agree() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         jump(WEEK_AND_A_DAY_MS, world.brokers[1])
@@ -135,8 +138,9 @@ def test_a_follower_that_returns_to_a_lone_node_with_a_wrong_clock_keeps_its_rec
     simulate(1, main, brokers=2, controllers=1)
 
 
+@pytest.mark.rules("42")
 @pytest.mark.parametrize("kind", ["CreateTime", "LogAppendTime"])
-def test_rule_42_a_leader_whose_clock_is_behind_takes_records_and_does_not_make_them_old(kind: str) -> None:
+def test_a_leader_whose_clock_is_behind_takes_records_and_does_not_make_them_old(kind: str) -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world, message_timestamp_type=kind)
         jump(-2 * HOUR_MS, world.brokers[1])
@@ -146,7 +150,8 @@ def test_rule_42_a_leader_whose_clock_is_behind_takes_records_and_does_not_make_
     simulate(1, main, controllers=1)
 
 
-def test_rule_42_offsets_and_transactional_ids_do_not_expire_by_a_wrong_clock() -> None:
+@pytest.mark.rules("42")
+def test_offsets_and_transactional_ids_do_not_expire_by_a_wrong_clock() -> None:
     async def use() -> None:
         async with AsyncAdmin(bootstrap_servers=servers[0]) as admin:
             await admin.alter_consumer_group_offsets("g", {TopicPartition("t", 0): 1})

@@ -134,9 +134,10 @@ class CompactionRun(Run):
                 await broker.manager.appender.produce([PartitionProduce(TOPIC, None, number, None, batch)], 1, 1_000)
 
 
+@pytest.mark.rules("2", "3", "17")
 @pytest.mark.full(keep=2)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rules_2_3_and_17_hold_where_every_broker_compacts_for_itself(seed: int) -> None:
+def test_replicas_agree_although_every_broker_compacts_for_itself(seed: int) -> None:
     runs: list[CompactionRun] = []
 
     async def main(loop: VirtualLoop) -> None:

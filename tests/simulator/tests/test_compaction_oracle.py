@@ -37,8 +37,9 @@ class Broker:
         return [breach.rule for breach in self.findings.breaches]
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize(("reached", "rules"), [(3, [41, 41]), (4, [41]), (5, [])])
-def test_rule_41_a_tombstone_or_a_marker_goes_before_a_replica_has_had_it(reached: int, rules: list[int]) -> None:
+def test_a_tombstone_or_a_marker_goes_before_a_replica_has_had_it(reached: int, rules: list[int]) -> None:
     broker = Broker()
     old = (batch(Kept(3, GONE, None), horizon_ms=0), CleanBatch(4, 4, 0, (), has_marker=True))
     context = Context(1, PARTITION, {}, 9, reached=((2, 9), (3, reached)))
@@ -50,6 +51,7 @@ FIRST = CleanBatch(0, 1, None, (Kept(1, B, b"2"),))
 SECOND = CleanBatch(2, 3, HORIZON, (Kept(2, A, b"3"), Kept(3, GONE, None)))
 
 
+@pytest.mark.rules("2", "3")
 @pytest.mark.parametrize(
     ("new", "later", "rules"),
     [
@@ -65,15 +67,16 @@ SECOND = CleanBatch(2, 3, HORIZON, (Kept(2, A, b"3"), Kept(3, GONE, None)))
         ((FIRST._replace(records=(*FIRST.records, Kept(7, B, b"x"))), SECOND), {}, [2]),
     ],
 )
-def test_rules_2_and_3_what_a_cleaning_leaves(
+def test_the_oracle_checks_what_a_cleaning_leaves(
     new: tuple[CleanBatch, ...], later: dict[bytes, list[int]], rules: list[int]
 ) -> None:
     assert Broker().cleans(*new, later=later) == rules
 
 
+@pytest.mark.rules("3")
 @pytest.mark.parametrize("later", [{}, {GONE: [9]}])  # nothing follows, or what is not committed
 @pytest.mark.parametrize(("horizon_ms", "rules"), [(NOW_MS, []), (NOW_MS + 1, [3]), (None, [3])])
-def test_rule_3_a_tombstone_goes_when_its_time_is_over(
+def test_a_tombstone_goes_when_its_time_is_over(
     horizon_ms: int | None, rules: list[int], later: dict[bytes, list[int]]
 ) -> None:
     old = (batch(Kept(0, GONE, None), Kept(1, A, b"1"), horizon_ms=horizon_ms),)
@@ -81,7 +84,8 @@ def test_rule_3_a_tombstone_goes_when_its_time_is_over(
     assert Broker().cleans(new, old=old, later=later) == rules
 
 
-def test_rule_3_what_went_because_it_was_aborted_is_remembered() -> None:
+@pytest.mark.rules("3")
+def test_what_went_because_it_was_aborted_is_remembered() -> None:
     """In the end, no log has a trace of it."""
     broker = Broker()
     context = Context(1, PARTITION, {B: [9]}, 10, aborted=frozenset({0, 2}))
@@ -90,10 +94,12 @@ def test_rule_3_what_went_because_it_was_aborted_is_remembered() -> None:
     assert broker.oracle.undone(PARTITION) == {(0, A, b"1")}  # not B's, which was replaced, nor what is still there
 
 
-def test_rule_3_nothing_is_said_of_commits_that_nobody_knows() -> None:
+@pytest.mark.rules("3")
+def test_nothing_is_said_of_commits_that_nobody_knows() -> None:
     assert Broker().cleans(SECOND, later={B: [9]}, end=None) == []
 
 
+@pytest.mark.rules("3")
 @pytest.mark.parametrize(
     ("end_offset", "present", "rules"),
     [
@@ -103,7 +109,7 @@ def test_rule_3_nothing_is_said_of_commits_that_nobody_knows() -> None:
         (0, {}, []),
     ],
 )
-def test_rule_3_what_a_record_went_for_is_not_cut_off(
+def test_what_a_record_went_for_is_not_cut_off(
     end_offset: int, present: dict[bytes | None, list[int]], rules: list[int]
 ) -> None:
     broker = Broker()
@@ -113,7 +119,8 @@ def test_rule_3_what_a_record_went_for_is_not_cut_off(
     assert [breach.rule for breach in broker.findings.breaches] == rules
 
 
-def test_rule_3_a_log_that_started_over_has_lost_nothing() -> None:
+@pytest.mark.rules("3")
+def test_a_log_that_started_over_has_lost_nothing() -> None:
     broker = Broker()
     broker.cleans(FIRST, SECOND, later={})
     broker.oracle.forget(1, PARTITION)
@@ -121,7 +128,8 @@ def test_rule_3_a_log_that_started_over_has_lost_nothing() -> None:
     assert not broker.findings.breaches
 
 
-def test_rule_3_a_tombstone_that_had_its_time_counts_for_what_it_deleted() -> None:
+@pytest.mark.rules("3")
+def test_a_tombstone_that_had_its_time_counts_for_what_it_deleted() -> None:
     broker = Broker()
     old = (batch(Kept(0, GONE, b"1"), Kept(1, GONE, None), horizon_ms=NOW_MS), batch(Kept(2, A, b"1")))
     assert not broker.cleans(old[1], old=old, later={})

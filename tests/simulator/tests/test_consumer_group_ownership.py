@@ -9,9 +9,10 @@ from simulator.worlds.consumer_group import ConsumerGroupWorld
 STEPS = 300
 
 
+@pytest.mark.rules("22")
 @pytest.mark.full(keep=4)
 @pytest.mark.parametrize("seed", range(24))
-def test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes(seed: int) -> None:
+def test_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes(seed: int) -> None:
     group = ConsumerGroupWorld(seed)
     for _ in range(4):
         group.start_consumer()

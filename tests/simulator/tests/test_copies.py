@@ -6,12 +6,14 @@ import pytest
 from simulator.worlds.copies import play
 
 
+@pytest.mark.rules("48")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", range(2, 10))
-def test_rule_48_a_copy_equals_its_source_whoever_leads(seed: int) -> None:
+def test_a_copy_equals_its_source_whoever_leads(seed: int) -> None:
     play(seed)
 
 
-def test_rule_48_a_replica_does_not_start_over_while_it_returns_to_the_isr() -> None:
+@pytest.mark.rules("48")
+def test_a_replica_does_not_start_over_while_it_returns_to_the_isr() -> None:
     """In this history, an eligible replica truncates a gap, and is not electable for a moment before it is in sync."""
     play(991943)

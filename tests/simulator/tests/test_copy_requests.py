@@ -97,7 +97,8 @@ def play(story: Callable[[Copy], Awaitable[None]], brokers: int = 1, **settings:
     simulate(1, main, controllers=1, brokers=brokers)
 
 
-def test_rule_48_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> None:
+@pytest.mark.rules("48")
+def test_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> None:
     async def story(copy: Copy) -> None:
         first = batch(0, 3), batch(5, 2), batch(7, 2, 0), marker(9, 0, commits=False), filler(10, 12, FOREIGN_EPOCH)
         assert [await copy.append(0, *first), await copy.append(0, *first), await copy.append(-1)] == [12, 12, 12]
@@ -123,9 +124,10 @@ def test_rule_48_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> Non
     play(story, retention_ms="1", max_message_bytes="10", segment_bytes="300")
 
 
+@pytest.mark.rules("48")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("start", [24, 5 * 2**31, 2**40])
-def test_rule_48_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
+def test_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
     async def story(copy: Copy) -> None:
         assert await copy.append(0, start_offset=7) == 7
         assert await copy.append(7, batch(7, 2, 0)) == 9  # its marker is among the offsets that are left out
@@ -141,7 +143,8 @@ def test_rule_48_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
     play(story, 2, cleanup_policy="compact")
 
 
-def test_rule_48_a_new_producer_is_not_mistaken_for_a_copied_one() -> None:
+@pytest.mark.rules("48")
+def test_a_new_producer_is_not_mistaken_for_a_copied_one() -> None:
     async def story(copy: Copy) -> None:
         # Kafka's first producers. With one of their ids, the first record of a new one would look like a retry.
         theirs = [
@@ -157,7 +160,8 @@ def test_rule_48_a_new_producer_is_not_mistaken_for_a_copied_one() -> None:
     play(story, retention_ms="-1")
 
 
-def test_rule_48_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
+@pytest.mark.rules("48")
+def test_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
     async def story(copy: Copy) -> None:
         admin, servers = copy.admin, copy.world.bootstrap_servers
         await admin.ensure_delays("t")

@@ -23,7 +23,8 @@ async def first_segment(world: ClusterWorld) -> str:
     return world.damage.files(world.brokers[1], "t-0/*.log")[0]
 
 
-def test_rule_45_the_injector_spares_the_last_copy_and_the_oracle_sees_who_does_not() -> None:
+@pytest.mark.rules("45")
+def test_the_injector_spares_the_last_copy_and_the_oracle_sees_who_does_not() -> None:
     async def script(world: ClusterWorld) -> None:
         path = await first_segment(world)
         for node in world.nodes:
@@ -37,7 +38,8 @@ def test_rule_45_the_injector_spares_the_last_copy_and_the_oracle_sees_who_does_
         run_script(script)
 
 
-def test_rule_44_an_alarm_without_damage_is_noticed() -> None:
+@pytest.mark.rules("44")
+def test_an_alarm_without_damage_is_noticed() -> None:
     async def script(world: ClusterWorld) -> None:
         node = world.brokers[1]
         assert node.process is not None
@@ -47,7 +49,8 @@ def test_rule_44_an_alarm_without_damage_is_noticed() -> None:
         run_script(script, has_damage=False)
 
 
-def test_rule_25_a_controller_with_a_damaged_journal_is_readmitted() -> None:
+@pytest.mark.rules("25")
+def test_a_controller_with_a_damaged_journal_is_readmitted() -> None:
     async def script(world: ClusterWorld) -> None:
         one, other = world.controllers[1], world.controllers[2]
         one.kill()
@@ -59,7 +62,8 @@ def test_rule_25_a_controller_with_a_damaged_journal_is_readmitted() -> None:
     assert "readmit controller-1" in run_script(script).transcript
 
 
-def test_rule_40_a_broker_whose_name_and_its_copy_are_damaged_comes_back_with_its_logs() -> None:
+@pytest.mark.rules("40")
+def test_a_broker_whose_name_and_its_copy_are_damaged_comes_back_with_its_logs() -> None:
     async def script(world: ClusterWorld) -> None:
         await first_segment(world)
         node = world.brokers[1]
@@ -70,7 +74,8 @@ def test_rule_40_a_broker_whose_name_and_its_copy_are_damaged_comes_back_with_it
     assert "delete_name broker-1" in run_script(script).transcript
 
 
-def test_rule_40_a_broker_without_a_name_that_has_the_last_copy_comes_back_with_log_dir_lost() -> None:
+@pytest.mark.rules("40")
+def test_a_broker_without_a_name_that_has_the_last_copy_comes_back_with_log_dir_lost() -> None:
     async def script(world: ClusterWorld) -> None:
         await first_segment(world)
         for other in (2, 3):

@@ -36,8 +36,9 @@ async def is_intact(world: ClusterWorld) -> bool:
     return (await as_client(world, verify(bootstrap_servers=world.bootstrap_servers))).ok
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_rule_39_a_move_ends_only_when_a_replica_that_stays_is_intact(is_stopped: bool) -> None:
+def test_a_move_ends_only_when_a_replica_that_stays_is_intact(is_stopped: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         if is_stopped:
@@ -53,7 +54,8 @@ def test_rule_39_a_move_ends_only_when_a_replica_that_stays_is_intact(is_stopped
     simulate(4, main)
 
 
-def test_rule_39_a_move_waits_for_the_broker_with_the_intact_copy_and_the_status_says_so() -> None:
+@pytest.mark.rules("39")
+def test_a_move_waits_for_the_broker_with_the_intact_copy_and_the_status_says_so() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         world.brokers[3].kill()
@@ -72,7 +74,8 @@ def test_rule_39_a_move_waits_for_the_broker_with_the_intact_copy_and_the_status
     simulate(4, main)
 
 
-def test_rule_39_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -> None:
+@pytest.mark.rules("39")
+def test_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         await move(world, [2])
@@ -96,8 +99,9 @@ def test_rule_39_a_cancellation_heeds_known_damage_and_keeps_what_was_copied() -
     simulate(4, main)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_renamed", [False, True])
-def test_rule_40_a_move_does_not_make_a_foreign_segment_the_only_copy(is_renamed: bool) -> None:
+def test_a_move_does_not_make_a_foreign_segment_the_only_copy(is_renamed: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         await move(world, [1, 2])

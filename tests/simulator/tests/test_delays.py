@@ -6,8 +6,9 @@ import pytest
 from simulator.worlds.delays import play
 
 
+@pytest.mark.rules("D1", "D2", "D3", "D4", "D5")
 @pytest.mark.parametrize("seed", range(2, 5))
-def test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused(seed: int) -> None:
+def test_delayed_records_survive_random_faults(seed: int) -> None:
     world = play(seed)
     assert world.delays.acknowledged and world.retries.copies_delivered
 

@@ -53,8 +53,9 @@ async def start(world: ClusterWorld, broker_ids: Sequence[int]) -> None:
         await asyncio.sleep(0.3)
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)])
-def test_rule_37_after_a_power_failure_the_disk_that_kept_most_leads(order: Sequence[int]) -> None:
+def test_after_a_power_failure_the_disk_that_kept_most_leads(order: Sequence[int]) -> None:
     async def script(world: ClusterWorld) -> None:
         await grown(world, 4)
         await kill_brokers(world)
@@ -69,8 +70,9 @@ def test_rule_37_after_a_power_failure_the_disk_that_kept_most_leads(order: Sequ
     assert "short_leader" not in run_script(script, controller_settings=SETTINGS).transcript
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("is_alone", [False, True], ids=["within the grace", "elected before the others start"])
-def test_rule_37_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool) -> None:
+def test_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool) -> None:
     async def script(world: ClusterWorld) -> None:
         await grown(world, 2)
         for node in world.brokers.values():
@@ -90,7 +92,8 @@ def test_rule_37_a_folder_that_was_copied_while_it_ran_gives_way(is_alone: bool)
     assert is_alone or "short_leader" not in transcript
 
 
-def test_rule_37_a_late_replica_shows_its_conflict_with_a_leader_that_was_rolled_back_also_after_a_restart() -> None:
+@pytest.mark.rules("37")
+def test_a_late_replica_shows_its_conflict_with_a_leader_that_was_rolled_back_also_after_a_restart() -> None:
     """No stored high watermark says that the late replica's records are committed."""
 
     async def script(world: ClusterWorld) -> None:
@@ -114,7 +117,8 @@ def test_rule_37_a_late_replica_shows_its_conflict_with_a_leader_that_was_rolled
     run_script(script, controller_settings=SETTINGS)
 
 
-def test_rule_38_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None:
+@pytest.mark.rules("38")
+def test_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None:
     async def script(world: ClusterWorld) -> None:
         await grown(world, 2)
         leader = world.brokers[state_of(world).preferred_leader]

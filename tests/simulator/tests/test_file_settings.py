@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from simulator.run import run_plan
 from simulator.schedule import Plan, draw
 
@@ -21,7 +22,8 @@ def with_files(drawn: Plan) -> Plan:
     )
 
 
-def test_rule_6_leaders_and_controllers_act_on_the_same_minimum() -> None:
+@pytest.mark.rules("6")
+def test_leaders_and_controllers_act_on_the_same_minimum() -> None:
     outcome = run_plan(with_files(draw(3)))
     assert outcome.error is None, f"{outcome.error}\n{outcome.transcript}"
     assert outcome.acked

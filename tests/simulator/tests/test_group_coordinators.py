@@ -180,8 +180,9 @@ async def _in_the_end(world: World, clients: list[Client]) -> None:
         assert under_test.failures == []
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rule_21_an_acked_commit_is_seen_by_every_later_coordinator_under_random_faults(seed: int) -> None:
+def test_an_acked_commit_is_seen_by_every_later_coordinator_under_random_faults(seed: int) -> None:
     async def main(loop: VirtualLoop) -> World:
         return await simulate(loop, seed)
 

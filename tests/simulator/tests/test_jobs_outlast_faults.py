@@ -106,8 +106,9 @@ def slow(*faults: Any) -> list[Any]:
     return [pytest.param(fault, marks=pytest.mark.full) for fault in faults]
 
 
+@pytest.mark.rules("S9")
 @pytest.mark.parametrize("fault", [restart, *slow(kill, pause, reset_links)])
-def test_s9_a_job_whose_leader_stays_is_not_interrupted(fault: Any) -> None:
+def test_a_job_whose_leader_stays_is_not_interrupted(fault: Any) -> None:
     async def test(queue: Queue) -> None:
         jobs = await queue.take()
         queue.workers[0].stop_taking()
@@ -121,8 +122,9 @@ def test_s9_a_job_whose_leader_stays_is_not_interrupted(fault: Any) -> None:
     run(test)
 
 
+@pytest.mark.rules("S9")
 @pytest.mark.parametrize("fault", slow(restart, kill, pause, pause_with_controllers))
-def test_s9_a_fault_of_the_leader_costs_no_attempt(fault: Any) -> None:
+def test_a_fault_of_the_leader_costs_no_attempt(fault: Any) -> None:
     async def test(queue: Queue) -> None:
         jobs = await queue.take()
         await fault(queue.world, queue.leader)
@@ -136,8 +138,9 @@ def test_s9_a_fault_of_the_leader_costs_no_attempt(fault: Any) -> None:
     run(test)
 
 
+@pytest.mark.rules("S10")
 @pytest.mark.parametrize("fault", [restart, *slow(kill)])
-def test_s10_running_jobs_keep_their_locks_while_each_broker_is_replaced(fault: Any) -> None:
+def test_running_jobs_keep_their_locks_while_each_broker_is_replaced(fault: Any) -> None:
     async def test(queue: Queue) -> None:
         jobs = await queue.take()
         async with AsyncShareConsumer("jobs", group_id="g", **queue.servers) as idle_worker:
@@ -154,8 +157,9 @@ def test_s10_running_jobs_keep_their_locks_while_each_broker_is_replaced(fault: 
     run(test)
 
 
+@pytest.mark.rules("S10")
 @pytest.mark.parametrize("fault", slow(restart, kill))
-def test_s10_an_accept_during_an_election_is_stored_by_the_new_leader(fault: Any) -> None:
+def test_an_accept_during_an_election_is_stored_by_the_new_leader(fault: Any) -> None:
     async def test(queue: Queue) -> None:
         jobs = await queue.take()
         striking = asyncio.create_task(fault(queue.world, queue.leader))

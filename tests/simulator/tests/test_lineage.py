@@ -53,9 +53,10 @@ async def restore_beside(cluster: Cluster) -> Cluster:
     return copy
 
 
+@pytest.mark.rules("B13")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("first_try", ["too late", "too early"])
-def test_b13_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
 
     async def scenario(first: Cluster) -> None:
@@ -75,9 +76,10 @@ def test_b13_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatc
     run(scenario, retention_ms=30_000)
 
 
+@pytest.mark.rules("B13")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("then", ["nothing", "the original is replaced", "the copy is replaced"])
-def test_b13_history_stays_for_as_long_as_a_restored_cluster_needs_it(then: str) -> None:
+def test_history_stays_for_as_long_as_a_restored_cluster_needs_it(then: str) -> None:
     async def scenario(original: Cluster) -> None:
         await write_history(original)
         history = f"{id_of(original)}/logs/"
@@ -129,7 +131,8 @@ def test_the_first_cluster_can_be_taken_over_after_two_restores() -> None:
     run(scenario, retention_ms=0)
 
 
-def test_b13_a_cluster_that_wakes_after_a_take_over_refuses_writes_and_leaves_the_bucket_alone() -> None:
+@pytest.mark.rules("B13")
+def test_a_cluster_that_wakes_after_a_take_over_refuses_writes_and_leaves_the_bucket_alone() -> None:
     async def scenario(old: Cluster) -> None:
         await old.create()
         await old.write(range(3))

@@ -35,9 +35,10 @@ def claims_a_state(cluster: Cluster) -> bool:
     return rounds_of(cluster.world).current_ms is not None
 
 
+@pytest.mark.rules("B11")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("loss", ["one object", "cut short", "all objects", "a tail", "the round"])
-def test_b11_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.tiering._SCRUB_MS", 10**9)  # it would find the loss by chance
 
     async def scenario(cluster: Cluster) -> None:
@@ -70,7 +71,8 @@ def test_b11_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: 
     run(scenario, brokers=2)
 
 
-def test_b11_no_state_is_claimed_until_an_emptied_bucket_is_filled_again() -> None:
+@pytest.mark.rules("B11")
+def test_no_state_is_claimed_until_an_emptied_bucket_is_filled_again() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.create(on=2)
         await configure(cluster, SMALL_SEGMENTS)
@@ -136,9 +138,10 @@ def test_the_check_writes_nothing_and_does_not_settle_for_an_older_round() -> No
     run(scenario)
 
 
+@pytest.mark.rules("B6")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("afterwards", ["idle", "restart", "no longer compacted", "tiered"])
-def test_b6_an_erased_value_leaves_the_bucket_within_twice_the_retention(
+def test_an_erased_value_leaves_the_bucket_within_twice_the_retention(
     afterwards: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 5_000)

@@ -47,7 +47,8 @@ async def restart_all(world: ClusterWorld) -> None:
     await world.until(lambda: all(node.serving for node in world.brokers.values()), "the brokers serve")
 
 
-def test_rule_51_each_restore_of_one_backup_continues_past_the_one_before(tmp_path: Path) -> None:
+@pytest.mark.rules("51")
+def test_each_restore_of_one_backup_continues_past_the_one_before(tmp_path: Path) -> None:
     async def test(me: Operator, _: ClusterWorld) -> None:
         await me.write(range(2))
         await me.back_up_and_delete()
@@ -64,8 +65,9 @@ def test_rule_51_each_restore_of_one_backup_continues_past_the_one_before(tmp_pa
     run(tmp_path, test)
 
 
+@pytest.mark.rules("51")
 @pytest.mark.parametrize("count", [2, 0])
-def test_rule_51_backups_followers_and_restarts_pass_gaps(count: int, tmp_path: Path) -> None:
+def test_backups_followers_and_restarts_pass_gaps(count: int, tmp_path: Path) -> None:
     async def test(me: Operator, world: ClusterWorld) -> None:
         await me.write(range(count))
         for number in range(3):
@@ -102,7 +104,8 @@ def test_a_restore_that_is_interrupted_after_its_gap_resumes(tmp_path: Path) -> 
     run(tmp_path, test)
 
 
-def test_rule_51_compaction_passes_a_gap(tmp_path: Path) -> None:
+@pytest.mark.rules("51")
+def test_compaction_passes_a_gap(tmp_path: Path) -> None:
     async def test(me: Operator, world: ClusterWorld) -> None:
         await me.write([0, 1])
         await me.back_up_and_delete()
@@ -116,7 +119,8 @@ def test_rule_51_compaction_passes_a_gap(tmp_path: Path) -> None:
     run(tmp_path, test, cleanup_policy="compact", segment_bytes="1024", min_cleanable_dirty_ratio="0.01")
 
 
-def test_rule_51_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
+@pytest.mark.rules("51")
+def test_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
     async def test(me: Operator, _: ClusterWorld) -> None:
         async def lag() -> int | None:
             return (await me.admin.list_share_group_offsets("workers"))[ORDERS].lag
@@ -134,7 +138,8 @@ def test_rule_51_a_queue_does_not_count_a_gap(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-def test_rule_51_a_gap_does_not_count_as_dead_letters(tmp_path: Path) -> None:
+@pytest.mark.rules("51")
+def test_a_gap_does_not_count_as_dead_letters(tmp_path: Path) -> None:
     async def test(me: Operator, _: ClusterWorld) -> None:
         await me.admin.ensure_queue("orders")
         await me.back_up_and_delete()

@@ -146,7 +146,8 @@ def test_a_breach_is_raised_by_number_and_sentence() -> None:
         findings.raise_first()
 
 
-def test_rule_1_two_leaders_of_one_epoch_are_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("1")
+def test_two_leaders_of_one_epoch_are_seen(cluster: Cluster) -> None:
     cluster.leads(1, 2)
     cluster.become(partition(2, 1))
     cluster.leads(2, 2, epoch=1)
@@ -156,21 +157,24 @@ def test_rule_1_two_leaders_of_one_epoch_are_seen(cluster: Cluster) -> None:
     assert cluster.rules == [1]
 
 
-def test_rule_1_a_fall_of_the_committed_epoch_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("1")
+def test_a_fall_of_the_committed_epoch_is_seen(cluster: Cluster) -> None:
     cluster.become(partition(2, 2))
     assert not cluster.rules
     cluster.become(partition(2, 1))
     assert cluster.rules == [1]
 
 
-def test_rule_1_two_committed_leaders_of_one_epoch_are_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("1")
+def test_two_committed_leaders_of_one_epoch_are_seen(cluster: Cluster) -> None:
     cluster.become(replace(partition(1), partition_epoch=PartitionEpoch(1)))
     assert not cluster.rules
     cluster.become(partition(2))
     assert cluster.rules == [1]
 
 
-def test_rule_2_other_bytes_at_one_offset_and_epoch_are_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("2")
+def test_other_bytes_at_one_offset_and_epoch_are_seen(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2, content=5))
     cluster.log.appended_as_follower(2, PARTITION, [batch(2, content=5)], gaps=False)
     assert not cluster.rules
@@ -178,13 +182,15 @@ def test_rule_2_other_bytes_at_one_offset_and_epoch_are_seen(cluster: Cluster) -
     assert cluster.rules == [2]
 
 
-def test_rule_2_a_compacted_batch_may_have_other_bytes(cluster: Cluster) -> None:
+@pytest.mark.rules("2")
+def test_a_compacted_batch_may_have_other_bytes(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2, content=5))
     cluster.log.appended_as_follower(3, PARTITION, [batch(2, content=6)], gaps=True)
     assert not cluster.rules
 
 
-def test_rule_3_a_leader_without_what_is_committed_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_a_leader_without_what_is_committed_is_seen(cluster: Cluster) -> None:
     cluster.appends(1, batch(2), followers=(2,))
     cluster.leads(1, 3, committed_isr=frozenset({BrokerId(1), BrokerId(2)}), min_isr=2)
     cluster.findings.breaches.clear()  # broker 3 is in sync for the controllers: that is rule 5, not of interest here
@@ -194,7 +200,8 @@ def test_rule_3_a_leader_without_what_is_committed_is_seen(cluster: Cluster) -> 
     assert cluster.rules == [3]
 
 
-def test_rule_3_a_leader_with_another_committed_batch_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_a_leader_with_another_committed_batch_is_seen(cluster: Cluster) -> None:
     log = cluster.logs.of(3, PARTITION)
     log.replace([batch(0), batch(1, content=9)])
     cluster.become(partition(2, 1, isr=(2, 1)))
@@ -203,7 +210,8 @@ def test_rule_3_a_leader_with_another_committed_batch_is_seen(cluster: Cluster) 
     assert cluster.rules == [3]
 
 
-def test_rule_3_an_unclean_election_ends_the_promise_until_the_next_leader_commits(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_an_unclean_election_ends_the_promise_until_the_next_leader_commits(cluster: Cluster) -> None:
     cluster.logs.of(3, PARTITION).truncate(1)
     unclean = replace(partition(3, 1, isr=(3,)), leader_recovery_state=LeaderRecoveryState.RECOVERING)
     cluster.become(unclean)
@@ -216,7 +224,8 @@ def test_rule_3_an_unclean_election_ends_the_promise_until_the_next_leader_commi
     assert cluster.rules == [3]
 
 
-def test_rule_3_what_a_leader_commits_that_an_unclean_election_has_deposed_binds_nobody(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_what_a_leader_commits_that_an_unclean_election_has_deposed_binds_nobody(cluster: Cluster) -> None:
     """It was alone in its ISR, and may hear of its end much later."""
     alone = {"committed_isr": frozenset({BrokerId(1)}), "min_isr": 1}
     cluster.become(partition(1, isr=(1,)))
@@ -228,7 +237,8 @@ def test_rule_3_what_a_leader_commits_that_an_unclean_election_has_deposed_binds
     assert not cluster.rules
 
 
-def test_rule_3_a_replica_that_may_lead_cuts_off_nothing_that_is_committed(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_a_replica_that_may_lead_cuts_off_nothing_that_is_committed(cluster: Cluster) -> None:
     cluster.commits.truncated(2, PARTITION, 2)
     assert not cluster.rules
     cluster.commits.truncated(2, PARTITION, 1)
@@ -239,14 +249,16 @@ def test_rule_3_a_replica_that_may_lead_cuts_off_nothing_that_is_committed(clust
     assert not cluster.rules
 
 
-def test_rule_3_an_ack_before_the_commit_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("3")
+def test_an_ack_before_the_commit_is_seen(cluster: Cluster) -> None:
     cluster.commits.acked(PARTITION, 1, "a producer")
     assert not cluster.rules
     cluster.commits.acked(PARTITION, 2, "a producer")
     assert cluster.rules == [3]
 
 
-def test_rule_4_a_falling_high_watermark_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("4")
+def test_a_falling_high_watermark_is_seen(cluster: Cluster) -> None:
     cluster.leads(1, 2)
     cluster.become(partition(2, 1))
     cluster.leads(2, 1, epoch=1)  # another leader may know less
@@ -256,7 +268,8 @@ def test_rule_4_a_falling_high_watermark_is_seen(cluster: Cluster) -> None:
     assert cluster.rules == [4]
 
 
-def test_rule_5_a_high_watermark_past_a_member_of_the_isr_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("5")
+def test_a_high_watermark_past_a_member_of_the_isr_is_seen(cluster: Cluster) -> None:
     cluster.appends(1, batch(2), followers=(2,))
     cluster.become(partition(isr=(1, 2)))
     cluster.leads(1, 3, committed_isr=frozenset({BrokerId(1), BrokerId(2)}))
@@ -266,7 +279,8 @@ def test_rule_5_a_high_watermark_past_a_member_of_the_isr_is_seen(cluster: Clust
     assert cluster.rules == [5]
 
 
-def test_rule_5_and_9_a_member_counts_from_its_proposal_on(cluster: Cluster) -> None:
+@pytest.mark.rules("5", "9")
+def test_a_member_counts_from_its_proposal_on(cluster: Cluster) -> None:
     cluster.become(partition(isr=(1, 2)))
     cluster.appends(1, batch(2), followers=(2,))
     alone = frozenset({BrokerId(1), BrokerId(2)})
@@ -276,7 +290,8 @@ def test_rule_5_and_9_a_member_counts_from_its_proposal_on(cluster: Cluster) -> 
     assert cluster.rules == [5]
 
 
-def test_rule_5_and_9_a_member_that_the_controllers_have_committed_counts_whatever_the_leader_thinks(
+@pytest.mark.rules("5", "9")
+def test_a_member_that_the_controllers_have_committed_counts_whatever_the_leader_thinks(
     cluster: Cluster,
 ) -> None:
     cluster.appends(1, batch(2), followers=(2,))
@@ -284,7 +299,8 @@ def test_rule_5_and_9_a_member_that_the_controllers_have_committed_counts_whatev
     assert cluster.rules == [5]
 
 
-def test_rule_5_who_lost_its_disk_is_bound_by_its_next_registration(cluster: Cluster) -> None:
+@pytest.mark.rules("5")
+def test_who_lost_its_disk_is_bound_by_its_next_registration(cluster: Cluster) -> None:
     cluster.commits.disk_lost(3, 3, 1.0)
     cluster.log.loaded(3, PARTITION, [], 0, complete=False)
     cluster.appends(1, batch(2), followers=(2,))
@@ -295,14 +311,16 @@ def test_rule_5_who_lost_its_disk_is_bound_by_its_next_registration(cluster: Clu
     assert cluster.rules == [5]
 
 
-def test_rule_5_who_was_taken_out_of_the_assignment_is_bound_no_more(cluster: Cluster) -> None:
+@pytest.mark.rules("5")
+def test_who_was_taken_out_of_the_assignment_is_bound_no_more(cluster: Cluster) -> None:
     cluster.appends(1, batch(2), followers=(2,))
     cluster.become(replace(partition(isr=(1, 2)), replicas=(BrokerId(1), BrokerId(2))))
     cluster.leads(1, 3)  # it has not heard of it yet
     assert not cluster.rules
 
 
-def test_rule_5_replicas_of_a_deleted_topic_may_go_before_the_leader_hears_of_it(cluster: Cluster) -> None:
+@pytest.mark.rules("5")
+def test_replicas_of_a_deleted_topic_may_go_before_the_leader_hears_of_it(cluster: Cluster) -> None:
     cluster.appends(1, batch(2))
     cluster.logs.drop(3, PARTITION)
     before, cluster.commits.image = cluster.commits.image, MetadataImage.empty()
@@ -314,7 +332,8 @@ def test_rule_5_replicas_of_a_deleted_topic_may_go_before_the_leader_hears_of_it
     assert cluster.rules == [5]
 
 
-def test_rule_6_a_high_watermark_that_moves_under_min_isr_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("6")
+def test_a_high_watermark_that_moves_under_min_isr_is_seen(cluster: Cluster) -> None:
     cluster.appends(1, batch(2))
     cluster.leads(1, 3, committed_isr=frozenset({BrokerId(1), BrokerId(2)}), min_isr=2)
     cluster.leads(1, 3, committed_isr=frozenset({BrokerId(1)}), min_isr=2)
@@ -324,7 +343,8 @@ def test_rule_6_a_high_watermark_that_moves_under_min_isr_is_seen(cluster: Clust
     assert cluster.rules == [6]
 
 
-def test_rule_8_who_joins_without_what_is_committed_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("8")
+def test_who_joins_without_what_is_committed_is_seen(cluster: Cluster) -> None:
     cluster.become(partition(isr=(1, 2)))
     cluster.become(partition(isr=(1, 2, 3)))
     assert not cluster.rules
@@ -334,7 +354,8 @@ def test_rule_8_who_joins_without_what_is_committed_is_seen(cluster: Cluster) ->
     assert cluster.rules == [8]
 
 
-def test_rule_8_what_a_replica_has_deleted_is_not_asked_of_it(cluster: Cluster) -> None:
+@pytest.mark.rules("8")
+def test_what_a_replica_has_deleted_is_not_asked_of_it(cluster: Cluster) -> None:
     cluster.become(partition(isr=(1, 2)))
     log = cluster.logs.of(3, PARTITION)
     log.replace([batch(0, content=9), batch(1)])  # left in the segment, below the log start
@@ -348,14 +369,16 @@ def test_rule_8_what_a_replica_has_deleted_is_not_asked_of_it(cluster: Cluster) 
     assert cluster.rules == [8]
 
 
-def test_rule_8_a_log_that_begins_later_lacks_what_nobody_has_deleted(cluster: Cluster) -> None:
+@pytest.mark.rules("8")
+def test_a_log_that_begins_later_lacks_what_nobody_has_deleted(cluster: Cluster) -> None:
     cluster.become(partition(isr=(1, 2)))
     cluster.logs.of(3, PARTITION).restart(2)
     cluster.become(partition(isr=(1, 2, 3)))
     assert cluster.rules == [8]
 
 
-def test_rule_8_an_epoch_begins_before_what_its_leader_had_appended_when_it_was_looked_at(cluster: Cluster) -> None:
+@pytest.mark.rules("8")
+def test_an_epoch_begins_before_what_its_leader_had_appended_when_it_was_looked_at(cluster: Cluster) -> None:
     cluster.become(partition(2, 1, isr=(1, 2)))
     cluster.appends(2, batch(2, epoch=1), followers=())
     cluster.leads(2, 2, epoch=1)
@@ -363,7 +386,8 @@ def test_rule_8_an_epoch_begins_before_what_its_leader_had_appended_when_it_was_
     assert not cluster.rules
 
 
-def test_rule_8_who_joins_below_the_begin_of_the_epoch_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("8")
+def test_who_joins_below_the_begin_of_the_epoch_is_seen(cluster: Cluster) -> None:
     cluster.become(partition(isr=(1, 2)))
     cluster.appends(1, batch(2), followers=(2,))  # not committed, and the next leader has it
     cluster.become(partition(2, 1, isr=(1, 2)))
@@ -377,7 +401,8 @@ def test_rule_8_who_joins_below_the_begin_of_the_epoch_is_seen(cluster: Cluster)
     assert cluster.rules == [8]
 
 
-def test_rule_12_cutting_off_what_the_leader_has_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("12")
+def test_cutting_off_what_the_leader_has_is_seen(cluster: Cluster) -> None:
     cluster.appends(1, batch(2), followers=(2, 3))
     cluster.become(partition(2, 1))
     cluster.log.truncated(1, PARTITION, 3, leader_id=2)
@@ -388,7 +413,8 @@ def test_rule_12_cutting_off_what_the_leader_has_is_seen(cluster: Cluster) -> No
     assert cluster.rules == [12]
 
 
-def test_rule_12_what_compaction_left_may_end_before_the_cut(cluster: Cluster) -> None:
+@pytest.mark.rules("12")
+def test_what_compaction_left_may_end_before_the_cut(cluster: Cluster) -> None:
     cluster.logs.compacted.add(PARTITION)
     cluster.log.truncated(2, PARTITION, 0, leader_id=1, asked=2)
     assert not cluster.rules
@@ -396,14 +422,16 @@ def test_rule_12_what_compaction_left_may_end_before_the_cut(cluster: Cluster) -
     assert cluster.rules == [12]
 
 
-def test_rule_12_starting_over_is_for_what_the_leader_no_longer_has(cluster: Cluster) -> None:
+@pytest.mark.rules("12")
+def test_starting_over_is_for_what_the_leader_no_longer_has(cluster: Cluster) -> None:
     cluster.log.restarted(3, PARTITION, 2, leader_id=1, leader_start_offset=2)
     assert not cluster.rules
     cluster.log.restarted(2, PARTITION, 0, leader_id=1, leader_start_offset=0)
     assert cluster.rules == [12]
 
 
-def test_rule_13_a_leader_without_its_epoch_in_the_cache_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("13")
+def test_a_leader_without_its_epoch_in_the_cache_is_seen(cluster: Cluster) -> None:
     view = cluster.leads(1, 2)
     cluster.commits.led(view, 2, None, failed=True)  # the disk did not take it, and nothing is served
     assert not cluster.rules
@@ -411,8 +439,9 @@ def test_rule_13_a_leader_without_its_epoch_in_the_cache_is_seen(cluster: Cluste
     assert cluster.rules == [13]
 
 
+@pytest.mark.rules("14")
 @pytest.mark.parametrize("entries", [[(0, 0), (1, 1)], [], [(0, 1)], [(0, 0), (3, 5)]])
-def test_rule_14_an_epoch_cache_that_is_not_the_logs_is_seen(cluster: Cluster, entries: list[tuple[int, int]]) -> None:
+def test_an_epoch_cache_that_is_not_the_logs_is_seen(cluster: Cluster, entries: list[tuple[int, int]]) -> None:
     cluster.log.check_epochs(1, PARTITION, [(0, 0), (3, 2)], 0, 2)
     assert not cluster.rules
     cluster.log.check_epochs(1, PARTITION, entries, 0, 2, present=())  # compaction has left nothing that says so
@@ -422,7 +451,8 @@ def test_rule_14_an_epoch_cache_that_is_not_the_logs_is_seen(cluster: Cluster, e
     assert cluster.rules == [*seen, 14]
 
 
-def test_rule_14_an_epoch_from_before_the_log_start_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("14")
+def test_an_epoch_from_before_the_log_start_is_seen(cluster: Cluster) -> None:
     cluster.log.check_epochs(1, PARTITION, [(0, 1)], 1, 2)
     cluster.log.check_epochs(1, PARTITION, [(0, 1)], 0, 2, known_from=1)  # a crash has made the log start fall back
     assert not cluster.rules
@@ -430,7 +460,8 @@ def test_rule_14_an_epoch_from_before_the_log_start_is_seen(cluster: Cluster) ->
     assert cluster.rules == [14]
 
 
-def test_rule_15_an_append_under_another_brokers_epoch_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("15")
+def test_an_append_under_another_brokers_epoch_is_seen(cluster: Cluster) -> None:
     cluster.become(partition(2, 1))
     cluster.log.appended_as_leader(2, PARTITION, batch(2, 1))
     cluster.log.appended_as_leader(1, PARTITION, batch(2, 0, content=8))  # deposed, under its own epoch
@@ -439,7 +470,8 @@ def test_rule_15_an_append_under_another_brokers_epoch_is_seen(cluster: Cluster)
     assert cluster.rules == [15]
 
 
-def test_rule_17_sequences_are_appended_once_and_without_a_gap(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_sequences_are_appended_once_and_without_a_gap(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=0))
     cluster.log.appended_as_leader(1, PARTITION, batch(3, producer=5, sequence=1))
     cluster.log.appended_as_leader(1, PARTITION, batch(4, producer=6, sequence=0))
@@ -449,7 +481,8 @@ def test_rule_17_sequences_are_appended_once_and_without_a_gap(cluster: Cluster)
     assert cluster.rules == [17, 17]
 
 
-def test_rule_17_a_new_producer_epoch_begins_at_0_and_ends_the_older_one(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_a_new_producer_epoch_begins_at_0_and_ends_the_older_one(cluster: Cluster) -> None:
     first = batch(2, producer=5, sequence=7)._replace(producer_epoch=1)
     cluster.log.appended_as_leader(1, PARTITION, first._replace(base_sequence=0, last_sequence=0))
     assert not cluster.rules
@@ -458,7 +491,8 @@ def test_rule_17_a_new_producer_epoch_begins_at_0_and_ends_the_older_one(cluster
     assert cluster.rules == [17, 17]
 
 
-def test_rule_17_behind_a_refused_batch_of_an_unknown_producer_any_sequence_may_come(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_behind_a_refused_batch_of_an_unknown_producer_any_sequence_may_come(cluster: Cluster) -> None:
     cluster.log.refused(1, PARTITION, 5, 0)
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=32))
     assert not cluster.rules
@@ -467,7 +501,8 @@ def test_rule_17_behind_a_refused_batch_of_an_unknown_producer_any_sequence_may_
     assert cluster.rules == [17, 17]
 
 
-def test_rule_17_a_first_leader_that_is_deposed_takes_what_comes_behind_what_a_later_one_got(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_a_first_leader_that_is_deposed_takes_what_comes_behind_what_a_later_one_got(cluster: Cluster) -> None:
     for leader, epoch in ((2, 1), (3, 2)):
         cluster.become(partition(leader, epoch=epoch))
         cluster.log.appended_as_leader(leader, PARTITION, batch(2, epoch, 5, producer=5, sequence=epoch - 1))
@@ -475,21 +510,24 @@ def test_rule_17_a_first_leader_that_is_deposed_takes_what_comes_behind_what_a_l
     assert cluster.rules == [17]  # the second leader's, who does not have what the first one got
 
 
-def test_rule_17_a_later_leader_does_not_take_any_sequence_behind_a_refused_batch(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_a_later_leader_does_not_take_any_sequence_behind_a_refused_batch(cluster: Cluster) -> None:
     cluster.become(partition(epoch=1))
     cluster.log.refused(1, PARTITION, 5, 0)
     cluster.log.appended_as_leader(1, PARTITION, batch(2, 1, producer=5, sequence=32))
     assert cluster.rules == [17]
 
 
-def test_rule_17_what_was_cut_off_may_come_again(cluster: Cluster) -> None:
+@pytest.mark.rules("17")
+def test_what_was_cut_off_may_come_again(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=0))
     cluster.log.truncated(1, PARTITION, 2, leader_id=2)
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=0))
     assert not cluster.rules
 
 
-def test_rule_18_what_a_start_finds_is_what_was_there(cluster: Cluster) -> None:
+@pytest.mark.rules("18")
+def test_what_a_start_finds_is_what_was_there(cluster: Cluster) -> None:
     cluster.log.loaded(1, PARTITION, [batch(0), batch(1)], 2, complete=True)
     cluster.log.loaded(2, PARTITION, [batch(0)], 1, complete=False)  # the power failed
     assert not cluster.rules
@@ -497,7 +535,8 @@ def test_rule_18_what_a_start_finds_is_what_was_there(cluster: Cluster) -> None:
     assert cluster.rules == [18]
 
 
-def test_rule_12_what_retention_had_deleted_is_not_cut_off(cluster: Cluster) -> None:
+@pytest.mark.rules("12")
+def test_what_retention_had_deleted_is_not_cut_off(cluster: Cluster) -> None:
     """An unclean leader may have less, from an earlier offset on."""
     cluster.appends(1, batch(2), batch(3), followers=())
     cluster.logs.of(1, PARTITION).deleted_below = 2
@@ -507,10 +546,9 @@ def test_rule_12_what_retention_had_deleted_is_not_cut_off(cluster: Cluster) -> 
     assert cluster.rules == [12]
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("compacted", [False, True])
-def test_rule_18_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(
-    cluster: Cluster, compacted: bool
-) -> None:
+def test_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(cluster: Cluster, compacted: bool) -> None:
     if compacted:
         cluster.logs.compacted.add(PARTITION)
     cluster.log.truncated(2, PARTITION, 1, leader_id=None)
@@ -522,19 +560,22 @@ def test_rule_18_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(
     assert cluster.rules == [14]
 
 
-def test_rule_18_of_a_decayed_log_nothing_can_be_said(cluster: Cluster) -> None:
+@pytest.mark.rules("18")
+def test_of_a_decayed_log_nothing_can_be_said(cluster: Cluster) -> None:
     cluster.log.loaded(1, PARTITION, [batch(0)], 2, complete=False, damaged=True)
     assert not cluster.rules
     assert cluster.logs.of(1, PARTITION).end_offset == 2
 
 
-def test_rule_18_kill_9_loses_nothing_and_invents_nothing(cluster: Cluster) -> None:
+@pytest.mark.rules("18")
+def test_kill_9_loses_nothing_and_invents_nothing(cluster: Cluster) -> None:
     cluster.log.loaded(1, PARTITION, [batch(0)], 1, complete=True)
     cluster.log.loaded(2, PARTITION, [batch(0), batch(1), batch(2)], 3, complete=True)
     assert cluster.rules == [18, 18]
 
 
-def test_rule_19_a_leader_that_lost_its_disk_is_seen(cluster: Cluster) -> None:
+@pytest.mark.rules("19")
+def test_a_leader_that_lost_its_disk_is_seen(cluster: Cluster) -> None:
     cluster.commits.disk_lost(3, 3, 1.0)
     cluster.configs = {"min.insync.replicas": "2"}
     cluster.become(partition(3, 1, isr=(3,), elr=(1,)))  # nobody knows yet
@@ -545,17 +586,17 @@ def test_rule_19_a_leader_that_lost_its_disk_is_seen(cluster: Cluster) -> None:
     assert cluster.rules == [19]
 
 
-def test_rule_19_the_promise_ends_when_all_who_hold_it_lose_their_disks(cluster: Cluster) -> None:
+@pytest.mark.rules("19")
+def test_the_promise_ends_when_all_who_hold_it_lose_their_disks(cluster: Cluster) -> None:
     for number in (1, 2, 3):
         cluster.commits.disk_lost(number, number, 5.0)
         assert cluster.commits.of(PARTITION).given_up == (number == 3)
     assert cluster.commits.of(PARTITION).promised_since_s == 5.0
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("lost", [True, False])
-def test_rule_19_the_promise_ends_when_only_who_lost_data_is_left_of_enough_in_sync(
-    cluster: Cluster, lost: bool
-) -> None:
+def test_the_promise_ends_when_only_who_lost_data_is_left_of_enough_in_sync(cluster: Cluster, lost: bool) -> None:
     cluster.configs = {"min.insync.replicas": "1"}
     if lost:
         cluster.commits.disk_lost(3, 3, 5.0)
@@ -567,10 +608,11 @@ def test_rule_19_the_promise_ends_when_only_who_lost_data_is_left_of_enough_in_s
     assert not cluster.rules
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize(
     ("eligible", "distrusted", "rules"), [((), (), [19]), ((1,), (), []), ((), (1, 2), []), ((), (1,), [19])]
 )
-def test_rule_19_who_holds_the_data_stays_eligible_while_too_few_are_in_sync(
+def test_who_holds_the_data_stays_eligible_while_too_few_are_in_sync(
     cluster: Cluster, eligible: tuple[int, ...], distrusted: tuple[int, ...], rules: list[int]
 ) -> None:
     cluster.configs = {"min.insync.replicas": "2"}
@@ -581,7 +623,8 @@ def test_rule_19_who_holds_the_data_stays_eligible_while_too_few_are_in_sync(
     assert cluster.rules == rules
 
 
-def test_rule_19_the_promise_ends_when_only_decayed_replicas_are_left(cluster: Cluster) -> None:
+@pytest.mark.rules("19")
+def test_the_promise_ends_when_only_decayed_replicas_are_left(cluster: Cluster) -> None:
     cluster.configs = {"min.insync.replicas": "1"}
     cluster.commits.lost_data(3, 3, PARTITION)
     cluster.become(partition(1, isr=(1, 3)))
@@ -591,7 +634,8 @@ def test_rule_19_the_promise_ends_when_only_decayed_replicas_are_left(cluster: C
     assert not cluster.rules
 
 
-def test_rule_27_what_was_appended_without_an_error_is_in_the_file(cluster: Cluster) -> None:
+@pytest.mark.rules("27")
+def test_what_was_appended_without_an_error_is_in_the_file(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2), written=True)
     assert not cluster.rules
     cluster.log.appended_as_leader(1, PARTITION, batch(3), written=False)

@@ -112,6 +112,7 @@ class Controllers:
 # --- metadata ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("7")
 @pytest.mark.parametrize(
     ("state", "brokers"),
     [
@@ -122,25 +123,27 @@ class Controllers:
         (partition(isr=(1, 2)), (broker(1, 11), broker(3, 13))),
     ],
 )
-def test_rule_7_an_isr_that_cannot_be_is_seen(state: PartitionImage, brokers: tuple[BrokerRegistration, ...]) -> None:
+def test_an_isr_that_cannot_be_is_seen(state: PartitionImage, brokers: tuple[BrokerRegistration, ...]) -> None:
     controllers = Controllers()
     controllers.becomes(state, *brokers)
     assert set(controllers.rules) == {7}
 
 
-def test_rule_7_a_leader_that_leaves_may_stay_while_it_is_alone() -> None:
+@pytest.mark.rules("7")
+def test_a_leader_that_leaves_may_stay_while_it_is_alone() -> None:
     controllers = Controllers()
     controllers.becomes(partition(isr=(1,)), broker(1, 11, leaving=True), broker(2, 12, fenced=True))
     controllers.becomes(partition(None, isr=(), elr=(1,)), broker(1, 11, fenced=True), broker(2, 12, fenced=True))
     assert not controllers.rules
 
 
+@pytest.mark.rules("8")
 @pytest.mark.parametrize(
     ("adding", "isr", "rules"),
     # The last step: broker 3 was a target replica, and no longer is.
     [((), (1, 2), []), ((), (1,), [8]), ((3,), (1,), [])],
 )
-def test_rule_8_a_reassignment_ends_when_its_targets_are_in_sync(
+def test_a_reassignment_ends_when_its_targets_are_in_sync(
     adding: tuple[int, ...], isr: tuple[int, ...], rules: list[int]
 ) -> None:
     controllers = Controllers()
@@ -164,8 +167,9 @@ def alter(**changes: Any) -> bytes:
     return Command(alter_partition=AlterPartitionCommand(partitions=[wanted], **sender)).SerializeToString()
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize("stale", ({"leader_epoch": 2}, {"partition_epoch": 4}, {"broker_epoch": 10}, {"broker_id": 2}))
-def test_rule_11_a_stale_alter_partition_that_changes_something_is_seen(stale: dict[str, int]) -> None:
+def test_a_stale_alter_partition_that_changes_something_is_seen(stale: dict[str, int]) -> None:
     controllers = Controllers()
     controllers.becomes(controllers.state, command=alter(**stale))  # refused: nothing changes
     controllers.becomes(partition(isr=(1, 2, 3), epoch=1), command=alter())
@@ -175,24 +179,25 @@ def test_rule_11_a_stale_alter_partition_that_changes_something_is_seen(stale: d
     assert controllers.rules == [11]
 
 
+@pytest.mark.rules("6")
 @pytest.mark.parametrize(("eligible", "rules"), [((2,), []), ((), [6])])
-def test_rule_6_a_replica_whose_leaving_stops_all_commits_stays_eligible(
-    eligible: tuple[int, ...], rules: list[int]
-) -> None:
+def test_a_replica_whose_leaving_stops_all_commits_stays_eligible(eligible: tuple[int, ...], rules: list[int]) -> None:
     controllers = Controllers()
     controllers.becomes(controllers.state, command=alter())
     controllers.becomes(partition(isr=(1,), elr=eligible, epoch=1), command=alter())
     assert controllers.rules == rules
 
 
-def test_rule_7_who_joins_as_another_incarnation_is_seen() -> None:
+@pytest.mark.rules("7")
+def test_who_joins_as_another_incarnation_is_seen() -> None:
     controllers = Controllers()
     controllers.becomes(partition(isr=(1, 2, 3), epoch=1), command=alter(member=9))
     assert controllers.rules == [7]
 
 
+@pytest.mark.rules("27")
 @pytest.mark.parametrize(("leader", "rules"), [(2, [27]), (3, [])])
-def test_rule_27_a_leadership_that_goes_from_one_full_disk_to_another_is_seen(leader: int, rules: list[int]) -> None:
+def test_a_leadership_that_goes_from_one_full_disk_to_another_is_seen(leader: int, rules: list[int]) -> None:
     failed = FailedReplica(topic_id=TOPIC_ID.bytes, partition=0, leader_epoch=3, disk_full=True)
     command = Command(replica_failed=ReplicaFailedCommand(broker_id=1, partitions=[failed], full_brokers=[1, 2]))
     controllers = Controllers()
@@ -201,6 +206,7 @@ def test_rule_27_a_leadership_that_goes_from_one_full_disk_to_another_is_seen(le
     assert controllers.rules == rules
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize(
     ("state", "clean", "lost_in", "rules"),
     [
@@ -211,7 +217,7 @@ def test_rule_27_a_leadership_that_goes_from_one_full_disk_to_another_is_seen(le
         (partition(isr=(1, 2)), False, -1, [19]),
     ],
 )
-def test_rule_19_who_did_not_stop_cleanly_is_out(
+def test_a_broker_that_did_not_stop_cleanly_must_leave_the_isr(
     state: PartitionImage, clean: bool, lost_in: int, rules: list[int]
 ) -> None:
     controllers = Controllers()
@@ -221,7 +227,8 @@ def test_rule_19_who_did_not_stop_cleanly_is_out(
     assert controllers.rules == rules
 
 
-def test_rule_19_the_only_holder_stays_eligible() -> None:
+@pytest.mark.rules("19")
+def test_the_only_holder_stays_eligible() -> None:
     controllers = Controllers()
     controllers.becomes(partition(2, isr=(2,)))
     controllers.clean = False
@@ -229,8 +236,9 @@ def test_rule_19_the_only_holder_stays_eligible() -> None:
     assert not controllers.rules
 
 
+@pytest.mark.rules("20")
 @pytest.mark.parametrize(("acting_on", "rules"), [(23, []), (-1, []), (22, [20]), (0, [20])])
-def test_rule_20_a_broker_is_unfenced_once_it_acts_on_its_registration(acting_on: int, rules: list[int]) -> None:
+def test_a_broker_is_unfenced_once_it_acts_on_its_registration(acting_on: int, rules: list[int]) -> None:
     controllers = Controllers()
     controllers.becomes(partition(isr=(1,)), broker(1, 11), broker(2, 22, fenced=True))
     controllers.acting_on = acting_on
@@ -238,7 +246,8 @@ def test_rule_20_a_broker_is_unfenced_once_it_acts_on_its_registration(acting_on
     assert controllers.rules == rules
 
 
-def test_rule_25_controllers_apply_the_same_records() -> None:
+@pytest.mark.rules("25")
+def test_controllers_apply_the_same_records() -> None:
     controllers = Controllers()
     controllers.oracle.applied(2, NOTHING, [b"record 1"], controllers.image, 9.0)
     controllers.oracle.restored(3, controllers.image)
@@ -292,7 +301,8 @@ class Quorum:
         return [breach.rule for breach in self.findings.breaches]
 
 
-def test_rule_25_a_term_has_one_leader() -> None:
+@pytest.mark.rules("25")
+def test_a_term_has_one_leader() -> None:
     quorum = Quorum()
     quorum.sees(1, "1", 1, leads=True)
     quorum.sees(2, "12", 1, leads=True)
@@ -302,7 +312,8 @@ def test_rule_25_a_term_has_one_leader() -> None:
     assert quorum.rules == [25]
 
 
-def test_rule_25_committed_entries_stay_what_they_are() -> None:
+@pytest.mark.rules("25")
+def test_committed_entries_stay_what_they_are() -> None:
     quorum = Quorum()
     quorum.sees(1, "11", 1)
     quorum.sees(2, "12", 1)
@@ -312,7 +323,8 @@ def test_rule_25_committed_entries_stay_what_they_are() -> None:
     assert quorum.rules == [25]
 
 
-def test_rule_25_a_leader_has_all_that_is_committed() -> None:
+@pytest.mark.rules("25")
+def test_a_leader_has_all_that_is_committed() -> None:
     quorum = Quorum()
     quorum.sees(1, "11", 2, leads=True)
     quorum.sees(2, "112", 0, leads=True)
@@ -322,7 +334,8 @@ def test_rule_25_a_leader_has_all_that_is_committed() -> None:
     assert quorum.rules == [25, 25]
 
 
-def test_rule_25_a_commit_index_never_falls_but_in_another_process() -> None:
+@pytest.mark.rules("25")
+def test_a_commit_index_never_falls_but_in_another_process() -> None:
     quorum = Quorum()
     quorum.sees(1, "11", 2)
     quorum.sees(1, "11", 1, run=2)
@@ -331,7 +344,8 @@ def test_rule_25_a_commit_index_never_falls_but_in_another_process() -> None:
     assert quorum.rules == [25]
 
 
-def test_rule_25_nobody_votes_twice_or_forgets_its_term() -> None:
+@pytest.mark.rules("25")
+def test_nobody_votes_twice_or_forgets_its_term() -> None:
     quorum = Quorum()
     quorum.sees(1, "1", 0, term=2)
     quorum.sees(1, "1", 0, term=2, voted_for=3)
@@ -344,7 +358,8 @@ def test_rule_25_nobody_votes_twice_or_forgets_its_term() -> None:
     assert quorum.rules == [25, 25, 25]
 
 
-def test_rule_25_who_comes_back_has_what_was_on_its_disk() -> None:
+@pytest.mark.rules("25")
+def test_who_comes_back_has_what_was_on_its_disk() -> None:
     quorum = Quorum()
     quorum.sees(1, "111", 3, synced_index=2)
     quorum.sees(1, "11", 0, run=2)
@@ -359,6 +374,7 @@ def test_rule_25_who_comes_back_has_what_was_on_its_disk() -> None:
 SERVED = Served(1, "t-0", 3, 3, records_end=5, high_watermark=5, last_stable_offset=5, reported_high_watermark=5)
 
 
+@pytest.mark.rules("4", "11", "23")
 @pytest.mark.parametrize(
     ("served", "rules"),
     [
@@ -369,20 +385,22 @@ SERVED = Served(1, "t-0", 3, 3, records_end=5, high_watermark=5, last_stable_off
         (SERVED._replace(asked_epoch=2), [11]),
     ],
 )
-def test_rule_4_and_11_and_23_what_a_consumer_is_given(served: Served, rules: list[int]) -> None:
+def test_the_oracle_checks_what_a_consumer_is_given(served: Served, rules: list[int]) -> None:
     findings = Findings()
     ResponseOracle(findings.report).read(served)
     assert [breach.rule for breach in findings.breaches] == rules
 
 
+@pytest.mark.rules("20")
 @pytest.mark.parametrize(("acts_on", "rules"), [(12, []), (11, [20]), (-1, [20])])
-def test_rule_20_nothing_is_served_before_the_registration(acts_on: int, rules: list[int]) -> None:
+def test_nothing_is_served_before_the_registration(acts_on: int, rules: list[int]) -> None:
     findings = Findings()
     ResponseOracle(findings.report).served(1, 11, acts_on)
     assert [breach.rule for breach in findings.breaches] == rules
 
 
-def test_rule_17_a_producer_id_is_given_once() -> None:
+@pytest.mark.rules("17")
+def test_a_producer_id_is_given_once() -> None:
     findings = Findings()
     oracle = ResponseOracle(findings.report)
     for broker_id, producer_id in ((1, 0), (1, 1), (2, 1000)):
@@ -416,7 +434,8 @@ class Coordinator:
         return [breach.rule for breach in self.findings.breaches]
 
 
-def test_rule_21_the_last_acked_commit_is_what_the_next_coordinator_has() -> None:
+@pytest.mark.rules("21")
+def test_the_last_acked_commit_is_what_the_next_coordinator_has() -> None:
     coordinator = Coordinator()
     coordinator.commits(5, 1, 2)
     coordinator.commits(7, 3, 4)
@@ -430,7 +449,8 @@ def test_rule_21_the_last_acked_commit_is_what_the_next_coordinator_has() -> Non
     assert coordinator.shows(None) == []
 
 
-def test_rule_21_a_commit_without_an_answer_may_count_and_so_may_either_of_two_at_once() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_without_an_answer_may_count_and_so_may_either_of_two_at_once() -> None:
     coordinator = Coordinator()
     coordinator.commits(5, 1, 2)
     coordinator.commits(7, 3, None)
@@ -443,7 +463,8 @@ def test_rule_21_a_commit_without_an_answer_may_count_and_so_may_either_of_two_a
     assert coordinator.shows(5) == [21]
 
 
-def test_rule_22_a_partition_has_one_owner_in_a_generation() -> None:
+@pytest.mark.rules("22")
+def test_a_partition_has_one_owner_in_a_generation() -> None:
     findings = Findings()
     oracle = GroupOracle(findings.report)
     places = frozenset({Place("t", 0)})
@@ -457,7 +478,8 @@ def test_rule_22_a_partition_has_one_owner_in_a_generation() -> None:
     assert [breach.rule for breach in findings.breaches] == [22, 22]
 
 
-def test_rule_22_a_group_whose_records_are_lost_restarts_its_generations() -> None:
+@pytest.mark.rules("22")
+def test_a_group_whose_records_are_lost_restarts_its_generations() -> None:
     findings = Findings()
     oracle = GroupOracle(findings.report)
     places = frozenset({Place("t", 0)})
@@ -468,6 +490,7 @@ def test_rule_22_a_group_whose_records_are_lost_restarts_its_generations() -> No
     assert [breach.rule for breach in findings.breaches] == [22]
 
 
+@pytest.mark.rules("21", "22")
 @pytest.mark.parametrize(
     ("what", "asked", "is_member", "rules"),
     [
@@ -478,15 +501,14 @@ def test_rule_22_a_group_whose_records_are_lost_restarts_its_generations() -> No
         ("commit", 3, False, [21]),
     ],
 )
-def test_rules_21_and_22_only_a_member_of_the_generation_is_accepted(
-    what: str, asked: int, is_member: bool, rules: list[int]
-) -> None:
+def test_only_a_member_of_the_generation_is_accepted(what: str, asked: int, is_member: bool, rules: list[int]) -> None:
     findings = Findings()
     GroupOracle(findings.report).took(what, "g", asked, 3, member="m", is_member=is_member)
     assert [breach.rule for breach in findings.breaches] == rules
 
 
-def test_rule_22_a_generation_gets_one_assignment_of_its_coordinator() -> None:
+@pytest.mark.rules("22")
+def test_a_generation_gets_one_assignment_of_its_coordinator() -> None:
     findings = Findings()
     groups = GroupOracle(findings.report)
     one, other = Findings(), Findings()  # any distinct objects can stand for coordinators
@@ -521,7 +543,8 @@ def broken_rules(
     return [breach.rule for breach in findings.breaches]
 
 
-def test_rule_3_what_was_acked_is_at_its_offset() -> None:
+@pytest.mark.rules("3")
+def test_what_was_acked_is_at_its_offset() -> None:
     assert broken_rules(log(b"a", b"b"), send(b"a", 0), send(b"b", 1), send(b"c")) == []
     assert broken_rules(log(b"a", b"b"), send(b"b", 0)) == [3]
     assert broken_rules(log(b"a"), send(b"b", 1)) == [3]
@@ -529,7 +552,8 @@ def test_rule_3_what_was_acked_is_at_its_offset() -> None:
     assert broken_rules(log(b"a"), send(b"b", 1, strong=False)) == []
 
 
-def test_rule_3_what_was_acked_without_an_offset_is_somewhere() -> None:
+@pytest.mark.rules("3")
+def test_what_was_acked_without_an_offset_is_somewhere() -> None:
     lost, there = send(b"a", -1), send(b"b", -1)
     for each in (lost, there):
         each.offset = None  # as the ledger writes it down
@@ -539,7 +563,8 @@ def test_rule_3_what_was_acked_without_an_offset_is_somewhere() -> None:
     assert broken_rules(log(None, b"b"), lost, compacted=True) == []
 
 
-def test_rule_3_what_was_read_is_at_its_offset() -> None:
+@pytest.mark.rules("3")
+def test_what_was_read_is_at_its_offset() -> None:
     def poll(value: bytes) -> tuple[Poll]:
         return (Poll("c", PLACE, 0, 1, value, b"k", 1.0),)
 
@@ -548,14 +573,16 @@ def test_rule_3_what_was_read_is_at_its_offset() -> None:
     assert broken_rules(log(b"a"), polls=poll(b"b")) == [3]
 
 
-def test_rule_3_compaction_takes_what_has_a_successor_and_nothing_else() -> None:
+@pytest.mark.rules("3")
+def test_compaction_takes_what_has_a_successor_and_nothing_else() -> None:
     assert broken_rules(log(None, b"b"), send(b"a", 0), compacted=True) == []
     assert broken_rules(log(b"a", None), send(b"b", 1), compacted=True) == [3]
     assert broken_rules(log(None, b"b"), send(b"a", 0)) == [3]
     assert broken_rules(log(b"x", b"b"), send(b"a", 0), compacted=True) == [3]
 
 
-def test_rule_3_a_tombstone_may_go_with_what_it_deletes() -> None:
+@pytest.mark.rules("3")
+def test_a_tombstone_may_go_with_what_it_deletes() -> None:
     acked = (send(b"a", 0), Send("p", PLACE, None, b"k", True, 1.0, 0, 2.0, 1))
     assert broken_rules(log(None, None), *acked, compacted=True) == []
     assert broken_rules(log(None, None), *acked) == [3, 3]
@@ -563,7 +590,8 @@ def test_rule_3_a_tombstone_may_go_with_what_it_deletes() -> None:
     assert broken_rules(log(None, None), acked[0], compacted=True) == [3]
 
 
-def test_rule_3_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> None:
+@pytest.mark.rules("3")
+def test_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> None:
     findings = Findings()
     oracle = PromiseOracle(findings.report)
     oracle.partition("t-0", log(None), [send(b"a", 0)], [], compacted=True, maybe_deleted={b"k"})
@@ -572,7 +600,8 @@ def test_rule_3_nobody_knows_what_became_of_a_tombstone_without_an_answer() -> N
     assert [breach.rule for breach in findings.breaches] == [3]
 
 
-def test_rule_3_compaction_takes_what_was_aborted_and_no_confirmed_commit() -> None:
+@pytest.mark.rules("3")
+def test_compaction_takes_what_was_aborted_and_no_confirmed_commit() -> None:
     contents = log(None)._replace(undone=frozenset({(0, b"k", b"a")}))
     aborted, unanswered, committed = send(b"a", 0), send(b"a", 0), send(b"a", 0)
     for each, outcome in ((aborted, False), (unanswered, None), (committed, True)):
@@ -587,16 +616,19 @@ def test_rule_3_compaction_takes_what_was_aborted_and_no_confirmed_commit() -> N
     assert broken_rules(log(None), aborted, compacted=True) == [3]  # nobody saw that it was aborted
 
 
-def test_rule_16_what_failed_for_sure_is_not_there() -> None:
+@pytest.mark.rules("16")
+def test_what_failed_for_sure_is_not_there() -> None:
     assert broken_rules(log(b"a"), send(b"b", failed="the buffer is full")) == []
     assert broken_rules(log(b"a", b"b"), send(b"b", failed="the buffer is full")) == [16]
 
 
-def test_rule_17_a_value_is_there_once() -> None:
+@pytest.mark.rules("17")
+def test_a_value_is_there_once() -> None:
     assert broken_rules(log(b"a", b"b", b"b"), send(b"a", 0), send(b"b", 1, strong=False)) == []
     assert broken_rules(log(b"a", b"b", b"b"), send(b"b")) == [17]
 
 
+@pytest.mark.rules("2")
 @pytest.mark.parametrize(
     ("one", "other", "compacted", "rules"),
     [
@@ -609,7 +641,7 @@ def test_rule_17_a_value_is_there_once() -> None:
         (log(b"a", b"b"), log(None, b"b"), False, [2]),
     ],
 )
-def test_rule_2_replicas_hold_the_same(one: LogContents, other: LogContents, compacted: bool, rules: list[int]) -> None:
+def test_replicas_hold_the_same(one: LogContents, other: LogContents, compacted: bool, rules: list[int]) -> None:
     findings = Findings()
     PromiseOracle(findings.report).replicas("t-0", [one, other._replace(broker_id=2)], compacted=compacted)
     assert [breach.rule for breach in findings.breaches] == rules

@@ -63,13 +63,15 @@ def isolation_of_leaders() -> Iterator[None]:
         yield
 
 
-def test_rule_17_nothing_is_acked_with_a_batch_that_came_to_a_new_leader_before_it() -> None:
+@pytest.mark.rules("17")
+def test_nothing_is_acked_with_a_batch_that_came_to_a_new_leader_before_it() -> None:
     sends = sends_of_a_run(SEED)
     assert len(sends) > 50
     assert all(send.acked_s is not None for send in sends)
 
 
-def test_rule_17_where_a_new_leader_takes_any_sequence_records_are_lost_and_that_is_seen() -> None:
+@pytest.mark.rules("17")
+def test_where_a_new_leader_takes_any_sequence_records_are_lost_and_that_is_seen() -> None:
     """This shows that the run above can fail. What a seed does changes with the code, so several are tried."""
     mutant = next(each for each in MUTANTS if each.name == "unknown_producer_begins_anywhere")
     found = []

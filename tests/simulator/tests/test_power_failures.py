@@ -10,14 +10,16 @@ from simulator.worlds.power_failure import play
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
+@pytest.mark.rules("47")
 @pytest.mark.full(keep=2)
 @pytest.mark.parametrize("seed", range(30))
-def test_rule_47_nothing_is_given_out_twice(seed: int) -> None:
+def test_nothing_is_given_out_twice(seed: int) -> None:
     play(seed)
 
 
+@pytest.mark.rules("37")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", range(6))
-def test_rule_37_a_cluster_goes_on_without_a_dead_machine_and_keeps_its_records(seed: int) -> None:
+def test_a_cluster_goes_on_without_a_dead_machine_and_keeps_its_records(seed: int) -> None:
     outcome = run_plan(draw_mixed(seed, ("blackout",)))
     assert outcome.error is None, outcome.transcript

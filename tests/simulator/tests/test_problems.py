@@ -18,7 +18,8 @@ from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.reported_problems import as_client, flip_bit, problems_of, seen_at_broker_1, start
 
 
-def test_rule_44_a_problem_outlasts_the_active_controller_and_ends_with_its_topic() -> None:
+@pytest.mark.rules("44")
+def test_a_problem_outlasts_the_active_controller_and_ends_with_its_topic() -> None:
     async def delete(world: ClusterWorld) -> None:
         async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
             await admin.delete_topics(["orders"])
@@ -60,7 +61,8 @@ def test_verify_compares_all_replicas_and_names_a_broker_that_is_down() -> None:
     simulate(2, main)
 
 
-def test_rule_44_a_failed_log_is_reported_even_if_it_is_the_only_replica() -> None:
+@pytest.mark.rules("44")
+def test_a_failed_log_is_reported_even_if_it_is_the_only_replica() -> None:
     async def write(world: ClusterWorld) -> None:
         topic = NewTopic("alone", replica_assignments={0: [2]}, topic_configs={"flush.ms": "100"})
         await create_topics(world.bootstrap_servers, [topic])
@@ -94,7 +96,8 @@ def test_verify_has_damage_repaired_on_leaders_and_followers() -> None:
     simulate(4, main)
 
 
-def test_rule_44_records_that_nobody_can_read_are_a_fault_and_the_brokers_stay_ready() -> None:
+@pytest.mark.rules("44")
+def test_records_that_nobody_can_read_are_a_fault_and_the_brokers_stay_ready() -> None:
     async def main(world: ClusterWorld) -> None:
         await start(world)
         for broker_id in world.brokers:
@@ -124,7 +127,8 @@ def test_a_backup_names_the_records_that_nobody_can_read_and_copies_the_other_pa
     simulate(5, main)
 
 
-def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.rules("44")
+def test_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
     """A rolling restart would go on to the broker that has the intact copy."""
 
     async def main(world: ClusterWorld) -> None:
@@ -150,7 +154,8 @@ def test_rule_44_a_restarted_broker_is_not_ready_while_it_is_repaired(monkeypatc
     simulate(6, main)
 
 
-def test_rule_39_no_move_leaves_only_damaged_replicas() -> None:
+@pytest.mark.rules("39")
+def test_no_move_leaves_only_damaged_replicas() -> None:
     async def move(world: ClusterWorld, replicas: list[int]) -> None:
         async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
             await admin.alter_partition_reassignments({TopicPartition("orders", 1): replicas})

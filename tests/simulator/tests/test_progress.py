@@ -138,23 +138,26 @@ def by_text(*cases: tuple[str, Bug]) -> pytest.MarkDecorator:
     return pytest.mark.parametrize(("text", "bug"), cases, ids=[text for text, _ in cases])
 
 
+@pytest.mark.rules("31")
 @by_text(
     ("holds proposals", Bug(RaftCore, "_advance_transfer", returns(None), ("hand_over",))),
     ("took over", Bug(HardenedRaft, "send_timeout_now", asks_another, ("hand_over",))),
 )
-def test_rule_31_a_hand_over_that_fails_is_noticed(text: str, bug: Bug) -> None:
+def test_a_hand_over_that_fails_is_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 31, text)
 
 
+@pytest.mark.rules("32")
 @by_text(
     ("no controller is active", Bug(RaftMessages, "_on_request_vote", returns(None), ("kill_active",))),
     ("without a fault", Bug(HardenedRaft, "send_what_is_new", steps_down)),
     ("has not committed", Bug(HardenedRaft, "_apply_entries", returns(False), ("create_topic",))),
 )
-def test_rule_32_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
+def test_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 32, text)
 
 
+@pytest.mark.rules("33")
 @by_text(
     ("not fenced", Bug(BrokerSessions, "_why_dead", returns(None), ("kill_broker",))),
     ("not active", Bug(sessions, "_caught_up", returns(False), ("kill_broker", "restart"))),
@@ -163,29 +166,32 @@ def test_rule_32_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -
     ("does not join", Bug(LeaderState, "_may_join", returns(False), ("kill_broker", "restart"))),
     ("high watermark", Bug(LeaderState, "_high_watermark_effects", returns(()))),
 )
-def test_rule_33_partitions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
+def test_partitions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 33, text)
 
 
+@pytest.mark.rules("34")
 @by_text(
     ("has no coordinator", Bug(loader, "_load", hangs)),
     ("rebalances", Bug(Rebalance, "stabilize", returns(None))),
     ("gets no response", Bug(GroupCoordinator, "_commit", hangs)),
 )
-def test_rule_34_groups_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
+def test_groups_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 34, text)
 
 
+@pytest.mark.rules("35")
 @by_text(
     ("stays Ongoing", Bug(Transaction, "_ends_ms", returns(10**12))),
     ("stays PrepareAbort", Bug(Transaction, "take_markers", returns(None))),
     ("last stable offset", Bug(OpenTransactions, "last_stable_offset", stays_behind)),
 )
-def test_rule_35_transactions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
+def test_transactions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     with patch.object(TransactionLogOracle, "stable"):  # it would notice a wrong last stable offset sooner
         assert_found(bug, 35, text)
 
 
+@pytest.mark.rules("32", "33", "34", "35")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize(
     "faults",
@@ -197,5 +203,5 @@ def test_rule_35_transactions_that_stand_still_are_noticed(text: str, bug: Bug) 
     ],
     ids=" ".join,
 )
-def test_rule_32_33_34_and_35_hold_without_a_bug_while_faults_last(faults: tuple[str, ...]) -> None:
+def test_a_cluster_without_a_bug_makes_progress_while_faults_last(faults: tuple[str, ...]) -> None:
     run(faults, for_s=12)

@@ -48,8 +48,9 @@ def test_random_faults(block: int) -> None:
             raise
 
 
+@pytest.mark.rules("31")
 @pytest.mark.parametrize("nodes", [2, 3, 5])
-def test_rule_31_a_hand_over_under_load_succeeds_at_the_first_try(nodes: int) -> None:
+def test_a_hand_over_under_load_succeeds_at_the_first_try(nodes: int) -> None:
     for seed in range(20):
         network = QuorumWorld(seed, nodes=nodes)
         network.settle()

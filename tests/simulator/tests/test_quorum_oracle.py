@@ -31,6 +31,7 @@ class Quorum:
         return [breach.rule for breach in self.findings.breaches]
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize(
     ("logs", "rules"),
     [
@@ -41,7 +42,7 @@ class Quorum:
         ((Log("11"),), [25]),
     ],
 )
-def test_rule_25_what_is_applied_is_on_the_disks_of_a_majority(logs: tuple[Log, ...], rules: list[int]) -> None:
+def test_what_is_applied_is_on_the_disks_of_a_majority(logs: tuple[Log, ...], rules: list[int]) -> None:
     quorum = Quorum()
     for node_id, log in enumerate(logs, start=1):
         quorum.oracle.opened(node_id, log)
@@ -49,7 +50,8 @@ def test_rule_25_what_is_applied_is_on_the_disks_of_a_majority(logs: tuple[Log, 
     assert quorum.rules == rules
 
 
-def test_rule_25_one_entry_is_applied_at_an_index() -> None:
+@pytest.mark.rules("25")
+def test_one_entry_is_applied_at_an_index() -> None:
     quorum = Quorum()
     for node_id in (1, 2, 3):
         quorum.oracle.opened(node_id, Log("33", first=5))
@@ -60,6 +62,7 @@ def test_rule_25_one_entry_is_applied_at_an_index() -> None:
     assert quorum.rules == [25]
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize(
     ("cut", "append", "rules"),
     [
@@ -72,7 +75,7 @@ def test_rule_25_one_entry_is_applied_at_an_index() -> None:
         ({2: 2, 3: 2}, {2: 3}, []),  # another entry 2 was
     ],
 )
-def test_rule_25_a_journal_is_cut_where_it_conflicts_and_nowhere_else(
+def test_a_journal_is_cut_where_it_conflicts_and_nowhere_else(
     cut: dict[int, int], append: dict[int, int] | None, rules: list[int]
 ) -> None:
     quorum = Quorum()
@@ -83,7 +86,8 @@ def test_rule_25_a_journal_is_cut_where_it_conflicts_and_nowhere_else(
     assert quorum.rules == rules
 
 
-def test_rule_25_a_vote_is_given_once_in_a_term() -> None:
+@pytest.mark.rules("25")
+def test_a_vote_is_given_once_in_a_term() -> None:
     quorum = Quorum()
     for term, vote in ((1, None), (1, 2), (1, 2), (2, None), (3, 1)):
         quorum.oracle.votes(1, term, vote)
@@ -94,7 +98,8 @@ def test_rule_25_a_vote_is_given_once_in_a_term() -> None:
     assert quorum.rules == [25, 25]
 
 
-def test_rule_9_an_answer_is_given_where_its_command_was_applied() -> None:
+@pytest.mark.rules("9")
+def test_an_answer_is_given_where_its_command_was_applied() -> None:
     quorum = Quorum()
     quorum.oracle.applied(1, b"one")
     quorum.oracle.responds(1, b"one", "create_topics")
@@ -104,10 +109,9 @@ def test_rule_9_an_answer_is_given_where_its_command_was_applied() -> None:
     assert quorum.rules == [9, 9]
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize(("answered_in", "changed", "rules"), [(3, True, []), (2, False, []), (2, True, [11])])
-def test_rule_11_an_answer_of_an_earlier_term_counts_for_nothing(
-    answered_in: int, changed: bool, rules: list[int]
-) -> None:
+def test_an_answer_of_an_earlier_term_counts_for_nothing(answered_in: int, changed: bool, rules: list[int]) -> None:
     quorum = Quorum()
     quorum.oracle.took_response(1, 3, answered_in, changed=changed)
     assert quorum.rules == rules

@@ -16,13 +16,15 @@ from simulator.worlds.recovery import Cluster, play, put_back, run
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "4")))
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rule_43_no_record_is_lost_whatever_is_left_of_the_controllers(seed: int) -> None:
+def test_no_record_is_lost_whatever_is_left_of_the_controllers(seed: int) -> None:
     play(seed)
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize("brokers", ["run on", "restart", "restart without stored metadata"])
-def test_rule_43_an_old_copy_of_the_controllers_is_refused_and_then_recovered(brokers: str) -> None:
+def test_an_old_copy_of_the_controllers_is_refused_and_then_recovered(brokers: str) -> None:
     async def scenario(cluster: Cluster) -> None:
         (controller,) = cluster.controllers
         copy = controller.disk.contents()
@@ -59,7 +61,8 @@ def test_rule_43_an_old_copy_of_the_controllers_is_refused_and_then_recovered(br
     run(scenario)
 
 
-def test_rule_43_another_history_is_refused_although_it_is_longer() -> None:
+@pytest.mark.rules("43")
+def test_another_history_is_refused_although_it_is_longer() -> None:
     async def scenario(cluster: Cluster) -> None:
         (controller,) = cluster.controllers
         copy = controller.disk.contents()
@@ -82,7 +85,8 @@ def test_rule_43_another_history_is_refused_although_it_is_longer() -> None:
     run(scenario)
 
 
-def test_rule_43_the_brokers_folders_alone_bring_the_cluster_back() -> None:
+@pytest.mark.rules("43")
+def test_the_brokers_folders_alone_bring_the_cluster_back() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.change_leaders(1)
         for node in cluster.world.nodes:
@@ -106,7 +110,8 @@ def test_rule_43_the_brokers_folders_alone_bring_the_cluster_back() -> None:
     run(scenario, controllers=3)
 
 
-def test_rule_43_the_last_machine_goes_on_alone_and_the_old_quorum_cannot_take_it_back() -> None:
+@pytest.mark.rules("43")
+def test_the_last_machine_goes_on_alone_and_the_old_quorum_cannot_take_it_back() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.in_sync()
         first, second, last = cluster.controllers
@@ -130,7 +135,8 @@ def test_rule_43_the_last_machine_goes_on_alone_and_the_old_quorum_cannot_take_i
     run(scenario, controllers=3)
 
 
-def test_rule_43_a_running_broker_that_the_recovery_has_not_read_deletes_nothing() -> None:
+@pytest.mark.rules("43")
+def test_a_running_broker_that_the_recovery_has_not_read_deletes_nothing() -> None:
     async def scenario(cluster: Cluster) -> None:
         (controller,) = cluster.controllers
         copy = controller.disk.contents()
@@ -147,8 +153,9 @@ def test_rule_43_a_running_broker_that_the_recovery_has_not_read_deletes_nothing
     run(scenario)
 
 
+@pytest.mark.rules("24")
 @pytest.mark.parametrize("since", ["nothing", "created again", "recovered"])
-def test_rule_24_a_topic_that_was_deleted_while_a_broker_was_down_goes_unless_the_history_is_new(since: str) -> None:
+def test_a_topic_that_was_deleted_while_a_broker_was_down_goes_unless_the_history_is_new(since: str) -> None:
     async def scenario(cluster: Cluster) -> None:
         (controller,), broker = cluster.controllers, cluster.brokers[2]
         await cluster.create("gone")
@@ -170,7 +177,8 @@ def test_rule_24_a_topic_that_was_deleted_while_a_broker_was_down_goes_unless_th
     run(scenario)
 
 
-def test_rule_43_one_old_copy_among_three_controllers_catches_up() -> None:
+@pytest.mark.rules("43")
+def test_one_old_copy_among_three_controllers_catches_up() -> None:
     async def scenario(cluster: Cluster) -> None:
         copies = {node: node.disk.contents() for node in cluster.controllers}
         for number, (node, copy) in enumerate(copies.items()):  # one of them leads when it is its turn
@@ -184,7 +192,8 @@ def test_rule_43_one_old_copy_among_three_controllers_catches_up() -> None:
     run(scenario, controllers=3)
 
 
-def test_rule_43_an_old_copy_that_makes_a_majority_with_a_lagging_controller_is_refused() -> None:
+@pytest.mark.rules("43")
+def test_an_old_copy_that_makes_a_majority_with_a_lagging_controller_is_refused() -> None:
     async def scenario(cluster: Cluster) -> None:
         leader, lagging, old = sorted(
             cluster.controllers, key=lambda node: node.node_id != cluster.image().controller_id

@@ -22,9 +22,10 @@ ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "60"))) if ONE_SEED is None else [int(ONE_SEED)]
 
 
+@pytest.mark.rules("1", "2", "3", "4", "5", "6", "7", "8", "9", "12", "13", "17")
 @pytest.mark.full(keep=8)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_rules_1_to_9_and_12_13_17_hold_under_random_faults(seed: int) -> None:
+def test_replicated_records_survive_random_faults(seed: int) -> None:
     runs: list[Run] = []
     truncate = Partition._truncate_to
 

@@ -36,9 +36,10 @@ from simulator.worlds.restore import as_client, empty_cluster, machine_of, play,
 from simulator.worlds.tiered_topic import TIERED, T
 
 
+@pytest.mark.rules("B13", "B14")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", (6, *range(6), 7))
-def test_b13_and_b14_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
+def test_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
     play(seed)
 
 
@@ -362,9 +363,10 @@ def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
     run(scenario)
 
 
+@pytest.mark.rules("B14")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("lost_id", [1, 3], ids=["the broker that makes the rounds", "another broker"])
-def test_b14_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id: int) -> None:
+def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id: int) -> None:
     async def scenario(it: Cluster) -> None:
         async def transact(number: int) -> None:
             async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers, transactional_id="x") as producer:
@@ -435,9 +437,10 @@ def obstructed(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     return topics
 
 
+@pytest.mark.rules("B14")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("held_topic", ["t", "dlq.t"], ids=["the ladder", "the dead letters"])
-def test_b14_a_job_runs_again_if_its_copy_is_held_back(
+def test_a_job_runs_again_if_its_copy_is_held_back(
     held_topic: str, obstructed: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail_the_job(world: ClusterWorld) -> None:

@@ -6,7 +6,8 @@ import pytest
 from simulator.worlds.sdk_programs import play
 
 
+@pytest.mark.rules("49")
 @pytest.mark.parametrize("seed", range(2, 5))
-def test_rule_49_each_record_is_handled_or_reported_and_live_programs_make_progress(seed: int) -> None:
+def test_each_record_is_handled_or_reported_and_live_programs_make_progress(seed: int) -> None:
     history = play(seed)
     assert len(history.done) == sum(history.end_offsets.values())

@@ -82,7 +82,8 @@ async def elect_unclean(world: ClusterWorld, topic: str) -> None:
     await as_client(world, ask())
 
 
-def test_rule_46_a_failed_disk_costs_its_own_replicas_until_it_is_back() -> None:
+@pytest.mark.rules("46")
+def test_a_failed_disk_costs_its_own_replicas_until_it_is_back() -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         await create(world, "led", {0: [2, 3], 1: [2, 3]})
@@ -117,8 +118,9 @@ def test_rule_46_a_failed_disk_costs_its_own_replicas_until_it_is_back() -> None
     simulate(1, main, controllers=1)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("is_back", [True, False])
-def test_rule_46_the_last_replica_in_sync_does_not_lead_from_a_failed_disk(is_back: bool) -> None:
+def test_the_last_replica_in_sync_does_not_lead_from_a_failed_disk(is_back: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         topic = NewTopic("pair", replica_assignments={0: [2, 3]}, topic_configs={"min.insync.replicas": "1"})
@@ -148,7 +150,8 @@ def test_rule_46_the_last_replica_in_sync_does_not_lead_from_a_failed_disk(is_ba
     simulate(5, main, controllers=1)
 
 
-def test_rule_46_an_empty_disk_gets_its_replicas_again_but_no_last_copy_unasked() -> None:
+@pytest.mark.rules("46")
+def test_an_empty_disk_gets_its_replicas_again_but_no_last_copy_unasked() -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         await stop(world, 2)
@@ -171,8 +174,9 @@ def test_rule_46_an_empty_disk_gets_its_replicas_again_but_no_last_copy_unasked(
     simulate(2, main, controllers=1)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("is_mounted_again", [True, False])
-def test_rule_46_a_partition_waits_for_the_unmounted_disk_with_its_last_records(is_mounted_again: bool) -> None:
+def test_a_partition_waits_for_the_unmounted_disk_with_its_last_records(is_mounted_again: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         topic = NewTopic("pair", replica_assignments={0: [2, 3]}, topic_configs={"min.insync.replicas": "1"})
@@ -200,8 +204,9 @@ def test_rule_46_a_partition_waits_for_the_unmounted_disk_with_its_last_records(
     simulate(3, main, controllers=1)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("is_last_copy", [True, False])
-def test_rule_46_a_log_that_was_given_up_does_not_pass_for_its_missing_successor(is_last_copy: bool) -> None:
+def test_a_log_that_was_given_up_does_not_pass_for_its_missing_successor(is_last_copy: bool) -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         topic = NewTopic("pair", replica_assignments={0: [2, 3]}, topic_configs={"min.insync.replicas": "1"})
@@ -236,7 +241,8 @@ def test_rule_46_a_log_that_was_given_up_does_not_pass_for_its_missing_successor
     simulate(6, main, controllers=1)
 
 
-def test_rule_46_a_replica_that_may_be_elected_is_struck_out_before_it_begins_empty() -> None:
+@pytest.mark.rules("46")
+def test_a_replica_that_may_be_elected_is_struck_out_before_it_begins_empty() -> None:
     async def main(world: ClusterWorld) -> None:
         await start_with_two_disks(world)
         await stop(world, 3)
@@ -278,18 +284,21 @@ async def restart_with_a_log_on_both_disks(world: ClusterWorld, *, records: int,
     assert logs(world)["b/twice-0"] == records
 
 
+@pytest.mark.rules("24")
 @pytest.mark.parametrize(("records", "is_copied"), [(0, False), (3, False), (3, True)])
-def test_rule_24_a_start_may_remove_the_spare_one_of_two_logs(records: int, is_copied: bool) -> None:
+def test_a_start_may_remove_the_spare_one_of_two_logs(records: int, is_copied: bool) -> None:
     simulate(1, partial(restart_with_a_log_on_both_disks, records=records, is_copied=is_copied), controllers=1)
 
 
-def test_rule_24_is_broken_by_a_start_that_keeps_the_empty_one_of_two_logs() -> None:
+@pytest.mark.rules("24")
+def test_a_start_that_keeps_the_empty_one_of_two_logs_is_noticed() -> None:
     shortest_wins = patch.object(opening, "_rank", lambda rival, *_: -rival.log.log_end_offset)
     with shortest_wins, pytest.raises(Breach, match=r"rule 24: .* twice-0 aside"):
         simulate(1, partial(restart_with_a_log_on_both_disks, records=3, is_copied=False), controllers=1)
 
 
-def test_rule_24_is_broken_by_a_start_that_deletes_a_copy_with_records() -> None:
+@pytest.mark.rules("24")
+def test_a_start_that_deletes_a_copy_with_records_is_noticed() -> None:
     always_deletes = patch.object(LogManager, "set_aside", lambda manager, key: manager.delete(key))
     with always_deletes, pytest.raises(Breach, match=r"rule 24: .* deleted the log of twice-0"):
         simulate(1, partial(restart_with_a_log_on_both_disks, records=3, is_copied=True), controllers=1)

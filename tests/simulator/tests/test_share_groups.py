@@ -6,8 +6,9 @@ import pytest
 from simulator.worlds.shares import play
 
 
+@pytest.mark.rules("S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9")
 @pytest.mark.parametrize("seed", range(2, 5))
-def test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged(seed: int) -> None:
+def test_share_groups_survive_random_faults(seed: int) -> None:
     world = play(seed)
     assert any(job.final_by is not None for job in world.oracle.jobs.values())
 
@@ -16,7 +17,8 @@ def test_a_new_leader_waits_for_a_replaced_one_after_a_reset_too() -> None:
     assert any("was reset" in line for line in play(200505).story)
 
 
-def test_s10_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
+@pytest.mark.rules("S10")
+def test_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
     assert any(play(seed).oracle.granted_claims for seed in range(20))
 
 

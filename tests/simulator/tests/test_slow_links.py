@@ -34,15 +34,17 @@ def test_everything_is_committed_although_the_links_of_clients_are_slow_too(roun
     simulate(1, main)
 
 
+@pytest.mark.rules("32", "33", "34", "35")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("round_trip_ms", SLOW_LINK_SETTINGS)
-def test_rule_32_33_34_and_35_hold_on_slow_links(round_trip_ms: int) -> None:
+def test_a_cluster_makes_progress_on_slow_links(round_trip_ms: int) -> None:
     outcome = run_plan(with_slow_links(draw(1, ("quorum", "kills")), round_trip_ms))
     assert outcome.error is None, outcome.transcript
     assert outcome.acked
 
 
-def test_rule_33_a_broker_that_never_finds_a_slow_controller_is_noticed() -> None:
+@pytest.mark.rules("33")
+def test_a_broker_that_never_finds_a_slow_controller_is_noticed() -> None:
     with next(each for each in MUTANTS if each.name == "slow_controller_is_never_found").planted():
         assert run_plan(with_slow_links(draw(1), 400)).error is not None
 

@@ -6,8 +6,9 @@ import pytest
 from simulator.worlds.standby import play
 
 
+@pytest.mark.rules("50")
 @pytest.mark.parametrize("seed", range(20))
-def test_rule_50_a_standby_never_has_done_without_the_result(seed: int) -> None:
+def test_a_standby_never_has_done_without_the_result(seed: int) -> None:
     play(seed)
 
 

@@ -11,9 +11,10 @@ from simulator.worlds.tiered_copies import play
 from simulator.worlds.tiered_topic import TIERED, T, Tiered, with_topic
 
 
+@pytest.mark.rules("48")
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", range(6))
-def test_rule_48_a_tiered_copy_keeps_its_history_in_the_bucket(seed: int) -> None:
+def test_a_tiered_copy_keeps_its_history_in_the_bucket(seed: int) -> None:
     play(seed)
 
 

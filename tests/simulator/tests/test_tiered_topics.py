@@ -203,7 +203,8 @@ def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
     with_topic(scenario, {"remote.storage.enable": "true"}, brokers=1)
 
 
-def test_rule_17_a_power_cut_does_not_cost_the_producers_of_the_history() -> None:
+@pytest.mark.rules("17")
+def test_a_power_cut_does_not_cost_the_producers_of_the_history() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(1, settles=False)
         await it.write(30)
@@ -383,7 +384,8 @@ def test_damage_on_the_disk_does_not_cost_the_last_copy_of_a_lost_object() -> No
     with_topic(scenario, KEPT, brokers=1)
 
 
-def test_b11_uploads_that_are_never_committed_are_reported() -> None:
+@pytest.mark.rules("B11")
+def test_uploads_that_are_never_committed_are_reported() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(1)
         with patch.object(Tiering, "commit", return_value=ErrorCode.INVALID_REQUEST):
@@ -394,7 +396,8 @@ def test_b11_uploads_that_are_never_committed_are_reported() -> None:
     with_topic(scenario, brokers=1)
 
 
-def test_b11_a_former_leader_does_not_report_an_object_that_was_replaced() -> None:
+@pytest.mark.rules("B11")
+def test_a_former_leader_does_not_report_an_object_that_was_replaced() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
         node, key = it.leader_node, it.object_keys()[0]
@@ -414,7 +417,8 @@ def test_b11_a_former_leader_does_not_report_an_object_that_was_replaced() -> No
     with_topic(scenario)
 
 
-def test_b1_a_recovery_adopts_no_upload_that_was_stored_damaged() -> None:
+@pytest.mark.rules("B1")
+def test_a_recovery_adopts_no_upload_that_was_stored_damaged() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(12)
         objects, key = it.world.bucket.objects, it.object_keys()[0]
@@ -425,7 +429,8 @@ def test_b1_a_recovery_adopts_no_upload_that_was_stored_damaged() -> None:
     with_topic(scenario, brokers=1)
 
 
-def test_b1_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> None:
+@pytest.mark.rules("B1")
+def test_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
         await it.configure({"local.retention.bytes": "-1"})
@@ -440,7 +445,8 @@ def test_b1_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> N
     with_topic(scenario, brokers=1)
 
 
-def test_b1_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebody_decides() -> None:
+@pytest.mark.rules("B1")
+def test_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebody_decides() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(60)
         world, node, keys = it.world, it.leader_node, it.object_keys()
@@ -463,8 +469,9 @@ def test_b1_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebo
     with_topic(scenario, brokers=1)
 
 
+@pytest.mark.rules("B5")
 @pytest.mark.parametrize("deleted_by", ["retention", "trim"])
-def test_b5_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(deleted_by: str) -> None:
+def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(deleted_by: str) -> None:
     async def scenario(it: Tiered) -> None:
         world, controller = it.world, it.world.controllers[1]
         await it.write(30)
@@ -497,6 +504,7 @@ def test_b5_a_recovery_remembers_the_deletion_of_records_that_were_never_uploade
     with_topic(scenario, brokers=1)
 
 
+@pytest.mark.work_for_users("Downloading from the bucket")
 @pytest.mark.parametrize("kind", ["look-up", "fetch", "queue"])
 def test_downloads_keep_to_the_quota_of_their_client(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async def read_old_records(it: Tiered) -> None:
@@ -531,6 +539,7 @@ def test_downloads_keep_to_the_quota_of_their_client(kind: str, monkeypatch: pyt
     with_topic(scenario, brokers=1)
 
 
+@pytest.mark.work_for_users("Downloading from the bucket")
 @pytest.mark.parametrize("api", ["list_offsets", "fetch"])
 def test_downloads_for_a_kafka_client_count_for_its_user_and_client_id(api: str) -> None:
     version = 7

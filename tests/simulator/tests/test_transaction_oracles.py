@@ -153,7 +153,8 @@ def test_a_wrong_step_is_reported(first: tuple[State, int], then: tuple[State, i
     assert reports == [rule]
 
 
-def test_t16_complete_without_all_markers_and_t30_an_id_forgotten_too_early() -> None:
+@pytest.mark.rules("T16", "T30")
+def test_a_completion_without_all_markers_and_an_id_forgotten_too_early_are_noticed() -> None:
     reports = Reports()
     write = decisions(reports, marked=False)
     for state in (State.EMPTY, State.ONGOING, State.PREPARE_COMMIT, State.COMPLETE_COMMIT):
@@ -181,6 +182,7 @@ def judged(*places: tuple[bytes, Fate], asked: bool | None, confirmed: bool | No
     return reports
 
 
+@pytest.mark.rules("T16")
 @pytest.mark.parametrize(
     ("epoch", "is_open", "log_start", "marked", "expected"),
     [
@@ -195,7 +197,7 @@ def judged(*places: tuple[bytes, Fate], asked: bool | None, confirmed: bool | No
         (None, False, 0, None, False),
     ],
 )
-def test_t16_who_has_a_marker(
+def test_the_oracle_knows_which_replicas_have_a_marker(
     epoch: int | None, is_open: bool, log_start: int, marked: Marked | None, expected: bool
 ) -> None:
     entry = None if epoch is None else SimpleNamespace(epoch=epoch, transaction_start=5 if is_open else None)

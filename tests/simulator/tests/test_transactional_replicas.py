@@ -12,9 +12,10 @@ ONE_SEED = os.environ.get("KLAMM_SEED")
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "12"))) if ONE_SEED is None else [int(ONE_SEED)]
 
 
+@pytest.mark.rules("T3", "T4", "T9", "T10", "T12", "T17", "T18")
 @pytest.mark.full(keep=3)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_t3_t4_t9_t10_t12_t17_and_t18_hold_under_random_faults(seed: int) -> None:
+def test_transactions_on_replicas_survive_random_faults(seed: int) -> None:
     runs: list[TransactionRun] = []
 
     async def main(loop: VirtualLoop) -> None:

@@ -111,21 +111,24 @@ def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: P
     asyncio.run(main())
 
 
-def test_rule_26_leaderships_are_handed_over_first_and_the_clean_marker_comes_last(tmp_path: Path) -> None:
+@pytest.mark.rules("26")
+def test_leaderships_are_handed_over_first_and_the_clean_marker_comes_last(tmp_path: Path) -> None:
     server, calls = stopped(tmp_path)
     assert calls[:2] == ["movers.stop finishes_steps=True", "lifecycle.controlled_shutdown"]
     assert calls[-2:] == ["log_dirs.shutdown broker_epoch=7 clean=True", "controller.close"]
     assert server.failure is None
 
 
-def test_rule_26_the_kafka_listener_closes_after_waiting_requests_were_answered(tmp_path: Path) -> None:
+@pytest.mark.rules("26")
+def test_the_kafka_listener_closes_after_waiting_requests_were_answered(tmp_path: Path) -> None:
     _, calls = stopped(tmp_path)
     stop = calls.index("kafka.stop")
     assert calls.index("lifecycle.controlled_shutdown") < calls.index("groups.shutdown") < stop
     assert calls.index("replica_manager.shutdown") < stop < calls.index("log_dirs.shutdown broker_epoch=7 clean=True")
 
 
-def test_rule_26_streams_end_after_waiting_requests_were_answered(tmp_path: Path) -> None:
+@pytest.mark.rules("26")
+def test_streams_end_after_waiting_requests_were_answered(tmp_path: Path) -> None:
     """Streams end before the server stops: it would give open streams all the time that is allowed."""
     _, calls = stopped(tmp_path)
     assert calls.index("replica_manager.shutdown") < calls.index("service.shutdown") < calls.index("grpc.stop")
@@ -158,8 +161,9 @@ def test_a_stop_that_hangs_says_where(
     assert text in caplog.messages
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("call", ["lifecycle.controlled_shutdown", "replica_manager.shutdown", "grpc.stop"])
-def test_rule_19_a_broker_that_fails_while_it_stops_was_not_stopped_cleanly(tmp_path: Path, call: str) -> None:
+def test_a_broker_that_fails_while_it_stops_was_not_stopped_cleanly(tmp_path: Path, call: str) -> None:
     server, calls = stopped(tmp_path, fails_in=call)
     assert "log_dirs.shutdown broker_epoch=None clean=False" in calls
     assert isinstance(server.failure, KafkaStorageError)
@@ -204,7 +208,8 @@ def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(tmp
         asyncio.run(start_and_stop())
 
 
-def test_rule_19_a_start_that_ends_after_the_registration_does_not(tmp_path: Path) -> None:
+@pytest.mark.rules("19")
+def test_a_start_that_ends_after_the_registration_does_not(tmp_path: Path) -> None:
     _, calls = stopped(tmp_path, serving=False)
     assert "lifecycle.controlled_shutdown" not in calls
     assert "log_dirs.shutdown broker_epoch=None clean=False" in calls

@@ -728,8 +728,9 @@ def test_a_coordinator_that_hangs_is_left_for_the_one_that_follows_it() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.rules("16")
 @pytest.mark.slow
-def test_rule_16_a_commit_whose_outcome_is_not_known_is_tried_again() -> None:
+def test_a_commit_whose_outcome_is_not_known_is_tried_again() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")
         await read(10, consumer)
@@ -793,9 +794,10 @@ def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.rules("21")
 @pytest.mark.slow
 @pytest.mark.parametrize("error", [ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID])
-def test_rule_21_a_commit_of_an_older_generation_fails_and_the_consumer_joins_again(error: ErrorCode) -> None:
+def test_a_commit_of_an_older_generation_fails_and_the_consumer_joins_again(error: ErrorCode) -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", heartbeat_interval_ms=150, session_timeout_ms=300)
         await read(10, consumer)

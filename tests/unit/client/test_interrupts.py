@@ -478,10 +478,11 @@ def copy(cluster: FakeCluster) -> Iterator[Copy]:
         yield Copy(cluster, consumer, producer)
 
 
+@pytest.mark.rules("T36")
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 @pytest.mark.filterwarnings("ignore:Exception ignored in. <generator")  # interrupted while Python closes it
-def test_t36_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctrl_c(
+def test_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctrl_c(
     cluster: FakeCluster, copy: Copy
 ) -> None:
     chance = 0
@@ -500,7 +501,8 @@ def test_t36_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctr
     assert chance > 100
 
 
-def test_t36_ctrl_c_before_the_first_line_of_exit_leaves_no_transaction_open(cluster: FakeCluster, copy: Copy) -> None:
+@pytest.mark.rules("T36")
+def test_ctrl_c_before_the_first_line_of_exit_leaves_no_transaction_open(cluster: FakeCluster, copy: Copy) -> None:
     """No code of the block can catch it there. The transaction ends when Python frees the block."""
     for count in range(1, 4):
         fill(cluster, 0, 1)

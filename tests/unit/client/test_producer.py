@@ -178,6 +178,7 @@ def test_flush_does_not_linger() -> None:
     run(body, linger_ms=HOUR_MS, delivery_timeout_ms=HOUR_MS)
 
 
+@pytest.mark.rules("16", "17")
 @pytest.mark.parametrize(
     "fault",
     [
@@ -192,7 +193,7 @@ def test_flush_does_not_linger() -> None:
     ],
     ids=lambda fault: f"{fault.error and fault.error.name}-{fault.append}",
 )
-def test_rule_16_17_retries_neither_lose_double_nor_reorder(fault: ProduceFault) -> None:
+def test_retries_neither_lose_double_nor_reorder(fault: ProduceFault) -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
         cluster.faults.append(fault)
@@ -249,8 +250,9 @@ def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
     run(body, **PATIENT)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_records_keep_their_order_into_a_recreated_topic() -> None:
+def test_records_keep_their_order_into_a_recreated_topic() -> None:
     # The new topic's leader accepts any first sequence: nothing may be sent there while an answer for the old topic is
     # due.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -272,8 +274,9 @@ def test_rule_17_records_keep_their_order_into_a_recreated_topic() -> None:
     run(body)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_records_keep_their_order_into_a_new_epoch_of_the_same_broker() -> None:
+def test_records_keep_their_order_into_a_new_epoch_of_the_same_broker() -> None:
     # The leader may have lost the producer id's state (an unclean election), and then refuses its old epoch. While an
     # answer for that epoch is due, nothing may be sent under the new one.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -333,8 +336,9 @@ def test_kip_360_lost_acked_records_start_a_new_epoch_and_nothing_stops() -> Non
     run(body)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batches_before_it() -> None:
+def test_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batches_before_it() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         for number in range(2):
             await producer.send_and_wait("orders", b"%d" % number, partition=0)
@@ -352,8 +356,9 @@ def test_rule_17_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_t
     run(body)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_what_an_earlier_leader_may_have_is_not_split() -> None:
+def test_what_an_earlier_leader_may_have_is_not_split() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await producer.send_and_wait("orders", b"0", partition=0)
         cluster.brokers[0].pause()
@@ -401,8 +406,9 @@ def test_a_refusal_says_if_an_earlier_attempt_may_have_been_written() -> None:
     run(body)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> None:
+def test_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
         cluster.brokers[0].pause()
@@ -419,8 +425,9 @@ def test_rule_17_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> Non
     run(body, delivery_timeout_ms=5_000)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_a_batch_without_an_answer_is_written_if_a_later_one_is() -> None:
+def test_a_batch_without_an_answer_is_written_if_a_later_one_is() -> None:
     # If the result were an unknown outcome, the user would write the record a second time.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -443,8 +450,9 @@ def test_rule_17_a_batch_without_an_answer_is_written_if_a_later_one_is() -> Non
     run(body, delivery_timeout_ms=6_000)
 
 
+@pytest.mark.rules("16")
 @pytest.mark.parametrize("error", [ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])
-def test_rule_16_a_leader_that_resigns_may_have_appended_what_it_refuses(error: ErrorCode) -> None:
+def test_a_leader_that_resigns_may_have_appended_what_it_refuses(error: ErrorCode) -> None:
     # A produce that waits for the ISR, and one that comes later, get the same error. So after a batch that has failed,
     # the sequence must stay, or the batch would be written again in a new epoch.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:

@@ -16,7 +16,8 @@ from unit.client.test_transactions import INPUT, World, copy, run, silent, until
 pytestmark = pytest.mark.slow
 
 
-def test_t36_records_before_one_that_cannot_be_deserialized_are_processed_once() -> None:
+@pytest.mark.rules("T36")
+def test_records_before_one_that_cannot_be_deserialized_are_processed_once() -> None:
     def deserialize(value: bytes) -> bytes:
         if int(value) == 5:
             raise ValueError("not for this program")
@@ -34,7 +35,8 @@ def test_t36_records_before_one_that_cannot_be_deserialized_are_processed_once()
     run(body, records=10)
 
 
-def test_t36_an_abort_also_takes_back_what_was_read_before_a_record_that_cannot_be_deserialized() -> None:
+@pytest.mark.rules("T36")
+def test_an_abort_also_takes_back_what_was_read_before_a_record_that_cannot_be_deserialized() -> None:
     refused = {5}
 
     def deserialize(value: bytes) -> bytes:
@@ -57,7 +59,8 @@ def test_t36_an_abort_also_takes_back_what_was_read_before_a_record_that_cannot_
     run(body, records=10)
 
 
-def test_t36_an_automatic_commit_that_is_late_does_not_overwrite_a_transaction() -> None:
+@pytest.mark.rules("T36")
+def test_an_automatic_commit_that_is_late_does_not_overwrite_a_transaction() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g", auto_commit_interval_ms=1)
@@ -81,7 +84,8 @@ def test_t36_an_automatic_commit_that_is_late_does_not_overwrite_a_transaction()
     run(body)
 
 
-def test_t36_a_transaction_that_failed_is_read_again_though_nobody_aborts_it() -> None:
+@pytest.mark.rules("T36")
+def test_a_transaction_that_failed_is_read_again_though_nobody_aborts_it() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g", enable_auto_commit=False)
@@ -100,7 +104,8 @@ def test_t36_a_transaction_that_failed_is_read_again_though_nobody_aborts_it() -
     run(body, records=10)
 
 
-def test_t36_a_seek_in_a_transaction_does_not_forget_what_was_read_before_it() -> None:
+@pytest.mark.rules("T36")
+def test_a_seek_in_a_transaction_does_not_forget_what_was_read_before_it() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g")
@@ -122,7 +127,8 @@ def test_t36_a_seek_in_a_transaction_does_not_forget_what_was_read_before_it() -
     run(body, records=10)
 
 
-def test_t36_a_program_that_reads_old_records_again_skips_none_after_a_commit_without_an_answer() -> None:
+@pytest.mark.rules("T36")
+def test_a_program_that_reads_old_records_again_skips_none_after_a_commit_without_an_answer() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g")

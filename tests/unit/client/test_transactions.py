@@ -190,7 +190,8 @@ def test_records_outside_of_a_transaction_are_refused_with_what_to_do() -> None:
     run(body)
 
 
-def test_t8_a_transaction_without_records_costs_no_request() -> None:
+@pytest.mark.rules("T8")
+def test_a_transaction_without_records_costs_no_request() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         for _ in range(3):
@@ -206,6 +207,7 @@ def test_t8_a_transaction_without_records_costs_no_request() -> None:
     run(body)
 
 
+@pytest.mark.rules("T38")
 @pytest.mark.parametrize(
     "error",
     [
@@ -217,7 +219,7 @@ def test_t8_a_transaction_without_records_costs_no_request() -> None:
         ErrorCode.INVALID_RECORD,
     ],
 )
-def test_t38_after_any_abortable_error_an_abort_succeeds_and_the_next_transaction_begins(error: ErrorCode) -> None:
+def test_after_any_abortable_error_an_abort_succeeds_and_the_next_transaction_begins(error: ErrorCode) -> None:
     async def body(world: World) -> None:
         producer = await world.producer(batch_size=0)
         await producer.begin_transaction()
@@ -239,7 +241,8 @@ def test_t38_after_any_abortable_error_an_abort_succeeds_and_the_next_transactio
     run(body)
 
 
-def test_t38_an_abort_succeeds_though_the_coordinator_has_forgotten_the_transactional_id() -> None:
+@pytest.mark.rules("T38")
+def test_an_abort_succeeds_though_the_coordinator_has_forgotten_the_transactional_id() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         await producer.begin_transaction()
@@ -306,7 +309,7 @@ def test_a_block_that_lacks_a_right_says_so_because_repeating_it_would_not_help(
     run(body)
 
 
-def test_u4_a_time_out_is_no_fencing() -> None:
+def test_a_time_out_is_no_fencing() -> None:
     async def body(world: World) -> None:
         producer = await world.producer(transaction_timeout_ms=1234)
         with pytest.raises(TransactionAbortedError, match="transaction_timeout_ms=1234"):
@@ -356,7 +359,8 @@ def test_a_block_that_still_sends_after_the_end_of_its_transaction_raises_a_docu
     run(body)
 
 
-def test_t23_a_second_producer_with_the_id_takes_over_and_the_first_is_fenced() -> None:
+@pytest.mark.rules("T23")
+def test_a_second_producer_with_the_id_takes_over_and_the_first_is_fenced() -> None:
     async def body(world: World) -> None:
         first = await world.producer()
         await first.begin_transaction()
@@ -393,9 +397,10 @@ def test_a_fenced_block_raises_what_ended_it() -> None:
 # --- lost answers ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("T5")
 @pytest.mark.parametrize("error", [ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_COORDINATOR, ErrorCode.NETWORK_EXCEPTION])
 @pytest.mark.parametrize("commits", [True, False])
-def test_t5_a_lost_answer_changes_nothing(error: ErrorCode, commits: bool) -> None:
+def test_a_lost_answer_changes_nothing(error: ErrorCode, commits: bool) -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         world.transactions.faults = [
@@ -540,7 +545,8 @@ def test_the_next_transaction_can_begin_although_the_end_of_the_last_one_is_unkn
     run(body)
 
 
-def test_t38_a_first_contact_that_timed_out_can_be_repeated() -> None:
+@pytest.mark.rules("T38")
+def test_a_first_contact_that_timed_out_can_be_repeated() -> None:
     async def body(world: World) -> None:
         producer = await world.producer_without_id()
         with silent(world, producer, "init"), pytest.raises(KafkaTimeoutError, match="can be repeated"):
@@ -570,10 +576,11 @@ def test_close_aborts_an_open_transaction() -> None:
     run(body)
 
 
+@pytest.mark.rules("T37")
 @pytest.mark.slow
 @pytest.mark.parametrize("waits_for", ["begin", "flush", "commit", "abort"])
 @pytest.mark.parametrize("timeout", [0, 0.1])
-def test_t37_close_ends_in_every_state(waits_for: str, timeout: float) -> None:
+def test_close_ends_in_every_state(waits_for: str, timeout: float) -> None:
     async def body(world: World) -> None:
         producer = await world.producer_without_id(
             max_block_ms=HOUR_MS, delivery_timeout_ms=HOUR_MS, request_timeout_ms=HOUR_MS
@@ -639,8 +646,9 @@ async def copy(world: World, consumer: AsyncConsumer, producer: AsyncProducer, c
     return repeated
 
 
+@pytest.mark.rules("T36")
 @pytest.mark.slow
-def test_t36_read_process_write_copies_each_record_once() -> None:
+def test_read_process_write_copies_each_record_once() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g")
@@ -654,7 +662,7 @@ def test_t36_read_process_write_copies_each_record_once() -> None:
     run(body, records=100)
 
 
-def test_u4_a_block_whose_offsets_come_after_its_time_out_says_that_it_took_too_long() -> None:
+def test_a_block_whose_offsets_come_after_its_time_out_says_that_it_took_too_long() -> None:
     async def body(world: World) -> None:
         producer = await world.producer(transaction_timeout_ms=1234)
         consumer = await world.consumer("orders", group_id="g")
@@ -671,10 +679,11 @@ def test_u4_a_block_whose_offsets_come_after_its_time_out_says_that_it_took_too_
     run(body, records=10)
 
 
+@pytest.mark.rules("T36")
 @pytest.mark.slow
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
 @pytest.mark.parametrize("polls_inside", [True, False])
-def test_t36_after_an_abort_the_same_records_come_again(reset: str, polls_inside: bool) -> None:
+def test_after_an_abort_the_same_records_come_again(reset: str, polls_inside: bool) -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         consumer = await world.consumer("orders", group_id="g", auto_offset_reset=reset)
@@ -699,9 +708,10 @@ def test_t36_after_an_abort_the_same_records_come_again(reset: str, polls_inside
     run(body, records=10)
 
 
+@pytest.mark.rules("T36")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_t36_a_program_that_is_cancelled_anywhere_copies_each_record_once(seed: int) -> None:
+def test_a_program_that_is_cancelled_anywhere_copies_each_record_once(seed: int) -> None:
     random = Random(seed)
 
     async def body(world: World) -> None:

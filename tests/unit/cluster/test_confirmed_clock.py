@@ -39,7 +39,8 @@ class Broker:
         return self.clock.confirmed_wall_ms() is not None
 
 
-def test_rule_42_nothing_is_deleted_before_the_first_confirmation_nor_long_after_the_last() -> None:
+@pytest.mark.rules("42")
+def test_nothing_is_deleted_before_the_first_confirmation_nor_long_after_the_last() -> None:
     broker = Broker()
     assert not broker.deletes
     broker.heartbeat()
@@ -50,8 +51,9 @@ def test_rule_42_nothing_is_deleted_before_the_first_confirmation_nor_long_after
     assert not broker.deletes
 
 
+@pytest.mark.rules("42")
 @pytest.mark.parametrize("by_ms", [8 * DAY_MS, -8 * DAY_MS])
-def test_rule_42_a_jump_between_two_heartbeats_deletes_nothing(by_ms: int) -> None:
+def test_a_jump_between_two_heartbeats_deletes_nothing(by_ms: int) -> None:
     broker = Broker()
     broker.heartbeat()
     broker.machine.jump(by_ms)
@@ -65,7 +67,8 @@ def test_rule_42_a_jump_between_two_heartbeats_deletes_nothing(by_ms: int) -> No
     assert broker.deletes
 
 
-def test_rule_42_a_jump_of_the_whole_cluster_counts_after_a_pause() -> None:
+@pytest.mark.rules("42")
+def test_a_jump_of_the_whole_cluster_counts_after_a_pause() -> None:
     broker = Broker()
     broker.heartbeat()
     broker.machine.jump(8 * DAY_MS)
@@ -77,7 +80,8 @@ def test_rule_42_a_jump_of_the_whole_cluster_counts_after_a_pause() -> None:
     assert broker.deletes
 
 
-def test_rule_42_a_slow_clock_gives_records_the_time_of_the_majority() -> None:
+@pytest.mark.rules("42")
+def test_a_slow_clock_gives_records_the_time_of_the_majority() -> None:
     broker = Broker(-2 * HOUR_MS)
     broker.heartbeat()
     assert (broker.clock.wall_ms(), broker.clock.doubt()) == (broker.majority.wall_ms(), None)

@@ -10,6 +10,7 @@ HISTORY = History((Tenure(10, 1, 111), Tenure(20, 2, 222)))
 END_OFFSET = 30
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize(
     ("end_offset", "epoch", "tenure_id", "contains", "contradicts"),
     [
@@ -24,7 +25,7 @@ END_OFFSET = 30
         (10, 7, 777, True, False),  # from before a recovery
     ],
 )
-def test_rule_43_a_position_is_compared_by_offset_and_tenure(
+def test_a_position_is_compared_by_offset_and_tenure(
     end_offset: int, epoch: int, tenure_id: int, contains: bool, contradicts: bool
 ) -> None:
     position = MetadataPosition(end_offset=end_offset, controller_epoch=epoch, tenure_id=tenure_id)

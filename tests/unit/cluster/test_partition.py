@@ -29,6 +29,7 @@ GOOD = PartitionImage(
 )
 
 
+@pytest.mark.rules("7")
 @pytest.mark.parametrize(
     "fields",
     [
@@ -46,12 +47,13 @@ GOOD = PartitionImage(
         {"leader_recovery_state": LeaderRecoveryState.RECOVERING},
     ],
 )
-def test_rule_7_breaches_are_found(fields: dict[str, Any]) -> None:
+def test_an_invalid_partition_fails_its_check(fields: dict[str, Any]) -> None:
     GOOD.check()
     with pytest.raises(InvariantError):
         replace(GOOD, **fields).check()
 
 
+@pytest.mark.rules("1", "9")
 @pytest.mark.parametrize(
     ("fields", "good"),
     [
@@ -66,7 +68,7 @@ def test_rule_7_breaches_are_found(fields: dict[str, Any]) -> None:
         ({"partition_epoch": 10, "leader": None}, False),
     ],
 )
-def test_rule_1_and_9_epochs_grow_with_what_they_count(fields: dict[str, Any], good: bool) -> None:
+def test_epochs_grow_with_what_they_count(fields: dict[str, Any], good: bool) -> None:
     after = replace(GOOD, **fields)
     if good:
         after.check_follows(GOOD)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from harness.fake_clock import FakeClock
 from klamm.cluster.problems import EVENTS_MAX, MESSAGE_LENGTH_MAX, PROBLEMS_MAX, Problems
 from klamm.cluster.process.monitoring.metrics import text_of
@@ -28,7 +29,8 @@ def test_a_repeated_report_replaces_the_first_and_keeps_its_time() -> None:
     assert not problems.summary().problems
 
 
-def test_rule_44_a_report_is_bounded_and_notices_never_push_out_a_fault() -> None:
+@pytest.mark.rules("44")
+def test_a_report_is_bounded_and_notices_never_push_out_a_fault() -> None:
     problems = Problems(FakeClock(), broker_id=1)
     for number in range(PROBLEMS_MAX):
         problems.report("orders", number, ProblemKind.SET_ASIDE, "kept")

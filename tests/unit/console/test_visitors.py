@@ -153,6 +153,7 @@ def test_one_address_cannot_try_many_users_until_its_failures_are_old() -> None:
     assert limiter.admit(login_rate_limit.Attempt(login_rate_limit.WINDOW_S, "ann", "there", 0))
 
 
+@pytest.mark.buffers("console visits")
 def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         admin = await team.log_in("admin", "right", "")

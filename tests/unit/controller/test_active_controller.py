@@ -105,7 +105,8 @@ def test_a_leadership_lost_while_becoming_active_leaves_it_inactive() -> None:
     run(test)
 
 
-def test_rule_11_a_command_of_an_epoch_that_is_over_is_refused() -> None:
+@pytest.mark.rules("11")
+def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         late = register_command()
@@ -309,7 +310,8 @@ def test_the_files_topic_defaults_yield_to_the_clusters() -> None:
     run(test, lambda: OneController(file_settings={"num.partitions": "4"}))
 
 
-def test_rule_16_an_unknown_outcome_is_a_time_out_and_the_retry_gets_the_remembered_answer() -> None:
+@pytest.mark.rules("16")
+def test_an_unknown_outcome_is_a_time_out_and_the_retry_gets_the_remembered_answer() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         node.raft.fail_next, node.raft.apply_before_failing = [OUTCOME_UNKNOWN], True

@@ -110,7 +110,8 @@ def test_a_preferred_leader_whose_disk_is_full_gets_nothing_back() -> None:
     assert not imbalanced(image(leader=2, isr=(1, 2)), full={1})
 
 
-def test_rule_39_a_damaged_replica_gets_no_leadership_back() -> None:
+@pytest.mark.rules("39")
+def test_a_damaged_replica_gets_no_leadership_back() -> None:
     report = ProblemReport(problems=[Problem(kind=ProblemKind.DAMAGED, topic="t", partition=0)])
     wanted = imbalanced(image(leader=2, isr=(1, 2), partitions=2), damaged=damaged_replicas({BrokerId(1): report}))
     assert wanted == [("t", 1)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from harness.fake_clock import FakeClock
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.problems import PROBLEMS_MAX, Problems
@@ -17,7 +18,8 @@ def report_of(broker_id: int, count: int) -> ProblemReport:
     return problems.summary()
 
 
-def test_rule_44_a_broker_that_serves_and_has_not_reported_is_named() -> None:
+@pytest.mark.rules("44")
+def test_a_broker_that_serves_and_has_not_reported_is_named() -> None:
     report = cluster_report(Problems(FakeClock()), {BrokerId(2): report_of(2, 1)}, cluster_of(1, 2, 3).image)
     assert [problem.broker_id for problem in report.problems] == [2]
     assert report.unheard_brokers == [1, 3]

@@ -78,7 +78,8 @@ def fenced(node: OneController) -> bool:
     return node.machine.image.brokers[BrokerId(1)].fenced
 
 
-def test_rule_20_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_is_informed_at_once() -> None:
+@pytest.mark.rules("20")
+def test_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_is_informed_at_once() -> None:
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch)
@@ -182,7 +183,8 @@ def test_silence_fences_after_the_session_time_out() -> None:
     run(test, session_timeout_ms=200)
 
 
-def test_rule_11_a_stale_epoch_and_an_unknown_broker_get_an_error_and_the_stream_ends() -> None:
+@pytest.mark.rules("11")
+def test_a_stale_epoch_and_an_unknown_broker_get_an_error_and_the_stream_ends() -> None:
     async def test(node: OneController, epoch: int) -> None:
         stale = Wire(node)
         await stale.beat(epoch - 1)
@@ -231,7 +233,8 @@ def test_a_proposal_of_unknown_outcome_is_made_again() -> None:
     run(test)
 
 
-def test_rule_26_a_broker_that_wants_to_leave_is_informed_when_it_may_without_asking_again() -> None:
+@pytest.mark.rules("26")
+def test_a_broker_that_wants_to_leave_is_informed_when_it_may_without_asking_again() -> None:
     async def test(node: OneController, epoch: int) -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch + 1)

@@ -236,7 +236,8 @@ def test_one_proposal_at_a_time_and_again_if_it_does_not_take() -> None:
     assert controller.wait(5000) == []
 
 
-def test_rule_20_a_broker_is_unfenced_once_it_has_replayed_its_own_registration() -> None:
+@pytest.mark.rules("20")
+def test_a_broker_is_unfenced_once_it_has_replayed_its_own_registration() -> None:
     controller = Controller(cluster_of())
     controller.register(1)
     epoch = controller.epoch(1)
@@ -274,11 +275,12 @@ def test_a_silent_fenced_broker_is_not_unfenced() -> None:
     assert controller.wait(2000) == []
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize(
     ("broker", "epoch", "error"),
     [(9, None, ErrorCode.BROKER_ID_NOT_REGISTERED), (1, 999, ErrorCode.STALE_BROKER_EPOCH)],
 )
-def test_rule_11_heartbeats_of_the_unknown_and_the_stale(broker: int, epoch: int | None, error: ErrorCode) -> None:
+def test_heartbeats_of_unknown_and_stale_brokers_are_refused(broker: int, epoch: int | None, error: ErrorCode) -> None:
     controller = Controller(cluster_of(1))
     assert controller.heartbeat(broker, epoch=epoch).error_code is error
     controller.sessions.resigned()
@@ -307,7 +309,8 @@ def test_an_unregistered_broker_has_no_session() -> None:
     assert controller.heartbeat(1).error_code is ErrorCode.BROKER_ID_NOT_REGISTERED
 
 
-def test_rule_26_a_broker_shuts_down_when_every_other_has_seen_its_leaderships_move() -> None:
+@pytest.mark.rules("26")
+def test_a_broker_shuts_down_when_every_other_has_seen_its_leaderships_move() -> None:
     controller = Controller(cluster_of(1, 2, 3))
     cluster = controller.cluster
     cluster.create_topic("a", assignments=[[1, 2, 3]])
@@ -330,7 +333,8 @@ def test_rule_26_a_broker_shuts_down_when_every_other_has_seen_its_leaderships_m
     assert controller.reason(controller.tick(), 1) == "its stream broke"
 
 
-def test_rule_26_it_waits_for_a_replica_that_may_still_catch_up_and_for_no_other() -> None:
+@pytest.mark.rules("26")
+def test_it_waits_for_a_replica_that_may_still_catch_up_and_for_no_other() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1, 2]])
     cluster.create_topic("alone", assignments=[[1]])
@@ -366,7 +370,8 @@ def test_brokers_do_not_pay_for_a_controller_that_stood_still() -> None:
     assert "no heartbeat" in controller.reason(controller.wait(600), 1)
 
 
-def test_rule_28_time_is_monotonic_and_an_old_reading_does_no_harm() -> None:
+@pytest.mark.rules("28")
+def test_time_is_monotonic_and_an_old_reading_does_no_harm() -> None:
     controller = Controller(cluster_of(1))
     controller.heartbeat(1)
     assert controller.sessions.tick(controller.now_ms - 5000) == []

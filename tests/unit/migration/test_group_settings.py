@@ -36,6 +36,7 @@ class Queue:
         return follow_group_settings(migration, self._ledger)
 
 
+@pytest.mark.work_for_users("Copying a queue's settings")
 def test_settings_follow_with_their_authors() -> None:
     queue = Queue({})
     for topics, user in (("a", "ann"), ("a,b", "ann"), ("a,b", "bob"), ("b", "bob")):
@@ -45,6 +46,7 @@ def test_settings_follow_with_their_authors() -> None:
         assert queue.ours == queue.theirs
 
 
+@pytest.mark.work_for_users("Copying a queue's settings")
 def test_copies_of_jobs_need_consent_for_each_topic_of_an_unknown_author() -> None:
     queue = Queue({DEAD_LETTER_TOPIC: "dlq.ann", COPY_RECORD: "true"})
     assert queue.follow()

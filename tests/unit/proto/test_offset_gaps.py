@@ -21,7 +21,8 @@ NOW_MS = 1_800_000_000_000
 YEAR_MS = 365 * 86_400_000
 
 
-def test_rule_51_a_later_restore_passes_all_that_an_earlier_one_can_have_used() -> None:
+@pytest.mark.rules("51")
+def test_a_later_restore_passes_all_that_an_earlier_one_can_have_used() -> None:
     first = offset_after_gap(100, NOW_MS)
     second = offset_after_gap(100, NOW_MS + 60_000)
     assert second > first + 60 * 2_000_000

@@ -163,6 +163,7 @@ class SlowParser(InlineParser):
         return Forms(schema.text, schema.text)
 
 
+@pytest.mark.buffers("schemas to parse")
 def test_the_slow_schemas_of_one_client_neither_hold_up_others_nor_pile_up() -> None:
     async def main() -> None:
         parser = SlowParser()

@@ -76,6 +76,7 @@ def test_endless_headers_are_refused() -> None:
     assert b" 400 " in asyncio.run(run())
 
 
+@pytest.mark.buffers("http_connections")
 def test_silent_connections_cannot_keep_a_client_out() -> None:
     async def run() -> None:
         async with serving(max_connections="2") as (listeners, send):
@@ -152,6 +153,7 @@ async def connect(stack: AsyncExitStack, listeners: listener.Listeners, host: st
     return reader
 
 
+@pytest.mark.buffers("http_requests")
 def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
     post = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 
@@ -168,6 +170,7 @@ def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.buffers("http_responses")
 @pytest.mark.slow
 def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> None:
     body = bytes(16 << 20)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
+import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, grpc_service
 from harness.metadata_cluster import cluster_of
@@ -21,7 +22,8 @@ from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.problems_pb2 import ProblemKind
 
 
-def test_rule_44_a_problem_of_a_hidden_topic_stays_without_its_name() -> None:
+@pytest.mark.rules("44")
+def test_a_problem_of_a_hidden_topic_stays_without_its_name() -> None:
     problems = Problems(FakeClock(), broker_id=1)
     for topic in ("orders", "salaries"):
         problems.report(topic, 3, ProblemKind.DAMAGED, f"{topic}-3/0.log is damaged", first_offset=5, end_offset=9)

@@ -42,7 +42,8 @@ async def written(broker: OneBroker, client: KafkaClient, topic: str = "t", **op
     return outcome.error_code
 
 
-def test_rule_29_a_right_to_write_counts_from_the_next_request_on_and_not_longer(tmp_path: Path) -> None:
+@pytest.mark.rules("29")
+def test_a_right_to_write_counts_from_the_next_request_on_and_not_longer(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         for _ in range(2):
             assert await written(broker, client) is REFUSED
@@ -63,7 +64,8 @@ def test_a_client_that_may_write_is_told_to_try_again_while_the_broker_does_not_
     run(tmp_path, test)
 
 
-def test_rule_29_a_fetch_that_waits_brings_nothing_if_the_right_is_gone_when_records_come(tmp_path: Path) -> None:
+@pytest.mark.rules("29")
+def test_a_fetch_that_waits_brings_nothing_if_the_right_is_gone_when_records_come(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         await add(broker, READ)
         client.send("fetch", NEWEST_FETCH, **fetch_fields(broker, {"t": {0: {}}}, wait_ms=60_000))
@@ -77,7 +79,8 @@ def test_rule_29_a_fetch_that_waits_brings_nothing_if_the_right_is_gone_when_rec
     run(tmp_path, test)
 
 
-def test_rule_29_a_fetch_session_asks_again_at_each_fetch(tmp_path: Path) -> None:
+@pytest.mark.rules("29")
+def test_a_fetch_session_asks_again_at_each_fetch(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         await add(broker, READ)
         first = await fetch(broker, client, {"t": {0: {}}}, session=(0, 0))

@@ -153,6 +153,8 @@ async def test_look_ups_ignore_what_is_below_the_start() -> None:
     assert ends == [(0, 4), (0, 4), (2, 8), (2, 8), None]
 
 
+@pytest.mark.work_for_users("Downloading from the bucket")
+@pytest.mark.buffers("downloads")
 @in_event_loop
 async def test_a_user_does_not_wait_behind_the_downloads_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(downloads, "BYTES_MAX", 8 * (256 << 10))

@@ -92,7 +92,8 @@ def test_what_was_answered_is_there_after_a_failover() -> None:
     run(scenario)
 
 
-def test_rule_21_nothing_is_answered_before_the_replicas_have_it() -> None:
+@pytest.mark.rules("21")
+def test_nothing_is_answered_before_the_replicas_have_it() -> None:
     async def scenario(counters: Counters) -> None:
         counters.log.auto = False
         added = asyncio.create_task(counters.coordinator.add("a", 2))

@@ -63,8 +63,9 @@ def test_others_have_their_turn_while_many_small_batches_are_read(tmp_path: Path
     asyncio.run(main())
 
 
+@pytest.mark.rules("27")
 @pytest.mark.interpreted
-def test_rule_27_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -> None:
+def test_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -> None:
     async def main() -> None:
         broker = OneBroker(tmp_path)
         log = await opened(broker, SystemClock())

@@ -35,8 +35,9 @@ def test_a_record_is_encoded_with_one_due_time() -> None:
     assert record.headers == [("é", None), ("deliverAfter", b"7")]
 
 
+@pytest.mark.rules("D1")
 @with_share_leader(validates_records=False)
-async def test_d1_the_inbox_refuses_records_without_a_valid_time(leader: ShareLeader) -> None:
+async def test_the_inbox_refuses_records_without_a_valid_time(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         times = (None, b"", b"-1", b"1.5", b" 1", b"1e3", b"1" * 20)
         for when in ([], [("deliverafter", b"1")], 367 * DAY_MS, *([("deliverAfter", each)] for each in times)):
@@ -45,8 +46,9 @@ async def test_d1_the_inbox_refuses_records_without_a_valid_time(leader: ShareLe
         assert not (await ladder.send((None, b"last", 366 * DAY_MS))).error
 
 
+@pytest.mark.rules("D4")
 @with_share_leader()
-async def test_d4_waiting_records_block_no_due_one_and_keys_keep_their_partitions(leader: ShareLeader) -> None:
+async def test_waiting_records_block_no_due_one_and_keys_keep_their_partitions(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         await ladder.send((b"a", b"month", 30 * DAY_MS), (b"a", b"now", 0), (b"d", b"past", -DAY_MS))
         await ladder.until(lambda: len(ladder.arrived()) == 2)
@@ -85,8 +87,9 @@ async def test_a_record_that_fits_only_without_its_compression_arrives(leader: S
         assert ladder.arrived() == values
 
 
+@pytest.mark.rules("D2")
 @with_share_leader()
-async def test_d2_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:
+async def test_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         await ladder.send((b"a", b"now", 0), (b"a", b"later", DAY_MS))
         await ladder.until(lambda: not ladder.records("t.delayed", 0))
@@ -110,8 +113,9 @@ async def test_broken_headers_from_before_the_binding_do_not_stop_the_broker(lea
         )
 
 
+@pytest.mark.rules("D2")
 @with_share_leader()
-async def test_d2_a_record_that_the_topic_refuses_waits_alone_and_is_reported(leader: ShareLeader) -> None:
+async def test_a_record_that_the_topic_refuses_waits_alone_and_is_reported(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         large = os.urandom(2_000)
         await ladder.send((b"a", b"before", DAY_MS), (b"a", large, DAY_MS), (b"a", b"after", DAY_MS))
@@ -128,8 +132,9 @@ async def test_d2_a_record_that_the_topic_refuses_waits_alone_and_is_reported(le
         await ladder.until(lambda: large in ladder.arrived())
 
 
+@pytest.mark.rules("D2")
 @with_share_leader()
-async def test_d2_records_wait_if_their_topic_is_replaced_until_an_operator_decides(leader: ShareLeader) -> None:
+async def test_records_wait_if_their_topic_is_replaced_until_an_operator_decides(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         await ladder.send((b"d", b"old", DAY_MS))
         await ladder.until(lambda: ladder.records("t.ladder", 8))
@@ -148,8 +153,9 @@ async def test_d2_records_wait_if_their_topic_is_replaced_until_an_operator_deci
         await ladder.until(lambda: ladder.records("t", 0) and not ladder.problems())
 
 
+@pytest.mark.rules("D2")
 @with_share_leader()
-async def test_d2_no_setting_lets_retention_delete_a_waiting_record(leader: ShareLeader) -> None:
+async def test_no_setting_lets_retention_delete_a_waiting_record(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         changes: list[dict[str, str | None]] = [{key: None} for key in (BINDING, *REQUIRED_SETTINGS)]
         changes += {"retention.ms": "5"}, {"cleanup.policy": "compact"}, {"errors.deadletterqueue.group.enable": "true"}
@@ -210,6 +216,7 @@ async def test_an_inbox_refuses_records_while_too_many_bytes_wait(leader: ShareL
             assert len(ladder.arrived()) == 1
 
 
+@pytest.mark.buffers("delayed_records")
 @with_share_leader()
 async def test_the_movers_of_one_topic_leave_memory_for_those_of_another(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock, patch
 
+import pytest
 from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.bucket.downloading import BROKER
@@ -71,8 +72,9 @@ def job_at(offset: int, partition: int = 0, job_id: int = 0, claim: bytes = b"")
     return Job(id=job_id, record=Record(topic="t", partition=partition, offset=offset), claim=claim)
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_an_outcome_is_not_repeated_once_its_record_has_come_again(it: ShareLeader) -> None:
+async def test_an_outcome_is_not_repeated_once_its_record_has_come_again(it: ShareLeader) -> None:
     worker = Worker(it, job_at(0, job_id=1, claim=b"first"))
     worker.link.on_loss = lambda: worker.held.add(job_at(0, claim=b"second"))
     worker.held.acknowledge([Acknowledgement(job_id=1, outcome=RELEASE)])
@@ -81,8 +83,9 @@ async def test_s10_an_outcome_is_not_repeated_once_its_record_has_come_again(it:
     worker.stream.close()
 
 
+@pytest.mark.rules("S11")
 @with_share_leader()
-async def test_s11_a_job_whose_record_comes_again_is_reported_as_lost(it: ShareLeader) -> None:
+async def test_a_job_whose_record_comes_again_is_reported_as_lost(it: ShareLeader) -> None:
     for renew_locks, expected in ((True, [(1, RENEW, GONE)]), (False, [])):
         worker = Worker(it, job_at(0, job_id=1), renew_locks=renew_locks)
         worker.held.add(job_at(0))
@@ -91,8 +94,9 @@ async def test_s11_a_job_whose_record_comes_again_is_reported_as_lost(it: ShareL
         worker.stream.close()
 
 
+@pytest.mark.rules("S11")
 @with_share_leader()
-async def test_s11_a_stream_resumes_only_jobs_that_can_have_locks(it: ShareLeader) -> None:
+async def test_a_stream_resumes_only_jobs_that_can_have_locks(it: ShareLeader) -> None:
     it.configure(share_partition_max_record_locks=1)
     held = [job_at(0, partition, job_id) for job_id, partition in enumerate((0, 1, 2, -1), start=1)]
     worker = Worker(it, *held, job_at(1, job_id=5))
@@ -106,8 +110,9 @@ async def test_s11_a_stream_resumes_only_jobs_that_can_have_locks(it: ShareLeade
     worker.stream.close()
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_a_busy_worker_claims_its_jobs_although_the_link_has_failed(it: ShareLeader) -> None:
+async def test_a_busy_worker_claims_its_jobs_although_the_link_has_failed(it: ShareLeader) -> None:
     worker = Worker(it, job_at(0, job_id=1, claim=b"claim"))
     await soon(lambda: bool(worker.link.requests))
     partitions = worker.link.requests[0].open_session.partitions
@@ -144,8 +149,9 @@ class Session:
         return ErrorCode.of((await self._leases.acknowledge(request, self._held)).error_codes[0])
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_a_leader_refuses_the_outcome_of_another_attempt_or_record(it: ShareLeader) -> None:
+async def test_a_leader_refuses_the_outcome_of_another_attempt_or_record(it: ShareLeader) -> None:
     session = Session(it)
     await it.fill(1)
     (first,) = await session.take()
@@ -170,8 +176,9 @@ async def test_a_job_can_be_accepted_after_its_record_was_deleted(it: ShareLeade
     assert await session.acknowledge(ACCEPT, job.claim) is ErrorCode.NONE
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_a_fenced_leader_sends_the_gateway_to_its_successor(it: ShareLeader) -> None:
+async def test_a_fenced_leader_sends_the_gateway_to_its_successor(it: ShareLeader) -> None:
     session = Session(it)
     await it.fill(1)
     (job,) = await session.take()

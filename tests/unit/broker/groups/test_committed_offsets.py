@@ -26,7 +26,8 @@ def values(offsets: dict[TopicPartition, OffsetValue]) -> dict[int, int]:
     return {topic_partition.partition: value.offset for topic_partition, value in offsets.items()}
 
 
-def test_rule_21_a_change_is_committed_when_the_high_watermark_reaches_its_end() -> None:
+@pytest.mark.rules("21")
+def test_a_change_is_committed_when_the_high_watermark_reaches_its_end() -> None:
     offsets = CommittedOffsets()
     offsets.appended(Offset(1), [put(5)])
     offsets.appended(Offset(2), [put(6), put(1, 1)])

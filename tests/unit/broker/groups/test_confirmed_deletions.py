@@ -22,10 +22,11 @@ async def delete_group(under_test: CoordinatorUnderTest) -> ErrorCode:
     return (await under_test.coordinator.delete_groups(["g"]))[0]
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize(
     ("delete", "gone"), [(delete_offset, ErrorCode.NONE), (delete_group, ErrorCode.GROUP_ID_NOT_FOUND)]
 )
-def test_rule_21_a_repeated_deletion_waits_for_the_tombstones_of_the_first(delete: Delete, gone: ErrorCode) -> None:
+def test_a_repeated_deletion_waits_for_the_tombstones_of_the_first(delete: Delete, gone: ErrorCode) -> None:
     async def main(loop: VirtualLoop) -> None:
         async with CoordinatorUnderTest(loop, brokers=(1, 2)) as under_test:
             await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 5, ("t", 1): 5}))
@@ -38,7 +39,8 @@ def test_rule_21_a_repeated_deletion_waits_for_the_tombstones_of_the_first(delet
     run_virtual(main)
 
 
-def test_rule_21_a_deposed_coordinator_does_not_report_an_offset_as_deleted() -> None:
+@pytest.mark.rules("21")
+def test_a_deposed_coordinator_does_not_report_an_offset_as_deleted() -> None:
     """Its successor may have taken a commit for the partition."""
 
     async def main(loop: VirtualLoop) -> None:

@@ -125,7 +125,8 @@ def test_waiting_requests_are_refused_at_once_when_the_leadership_is_lost() -> N
     run(scenario, brokers=(1, 2, 3))
 
 
-def test_rule_21_nothing_of_an_earlier_epoch_is_acked_in_a_later_one_of_the_same_broker() -> None:
+@pytest.mark.rules("21")
+def test_nothing_of_an_earlier_epoch_is_acked_in_a_later_one_of_the_same_broker() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, log = under_test.coordinator, under_test.log
         log.auto = False
@@ -145,7 +146,8 @@ def test_rule_21_nothing_of_an_earlier_epoch_is_acked_in_a_later_one_of_the_same
     run(scenario, brokers=(1, 2, 3))
 
 
-def test_rule_21_a_deposed_coordinator_tells_nothing_once_another_has_begun() -> None:
+@pytest.mark.rules("21")
+def test_a_deposed_coordinator_tells_nothing_once_another_has_begun() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, log = under_test.coordinator, under_test.log
         await coordinator.commit_offsets(commit_request("g", {("t", 0): 1}))
@@ -158,7 +160,8 @@ def test_rule_21_a_deposed_coordinator_tells_nothing_once_another_has_begun() ->
     run(scenario, brokers=(1, 2, 3))
 
 
-def test_rule_21_nothing_loaded_is_shown_before_the_replicas_have_it() -> None:
+@pytest.mark.rules("21")
+def test_nothing_loaded_is_shown_before_the_replicas_have_it() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         log = under_test.log
         member_id, generation = await under_test.joined("g")
@@ -551,7 +554,8 @@ def test_their_topic_has_three_replicas_whatever_others_get_by_default(brokers: 
     assert [topic.replication_factor for command in commands for topic in command.create_topics.topics] == [factor]
 
 
-def test_rule_21_no_heartbeat_response_rests_on_an_append_of_unknown_outcome() -> None:
+@pytest.mark.rules("21")
+def test_no_heartbeat_response_rests_on_an_append_of_unknown_outcome() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         log, coordinator = under_test.log, under_test.coordinator
         log.auto = False

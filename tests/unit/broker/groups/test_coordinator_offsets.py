@@ -107,7 +107,8 @@ def test_a_member_of_an_unknown_group_cannot_commit(understands: bool, error: Er
     run(scenario)
 
 
-def test_rule_21_a_commit_counts_for_the_current_generation_and_member_alone() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_counts_for_the_current_generation_and_member_alone() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         member_id, generation = await under_test.joined("g")
         commit = under_test.coordinator.commit_offsets
@@ -195,7 +196,8 @@ def test_errors_of_the_log_in_the_words_of_a_coordinator(of_append: ErrorCode, e
     run(scenario)
 
 
-def test_rule_21_a_commit_is_neither_acked_nor_shown_before_the_replicas_have_it() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_is_neither_acked_nor_shown_before_the_replicas_have_it() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         assert (await coordinator.commit_offsets(commit_request("g", {("t", 0): 1}))).errors == (NONE,)
@@ -215,7 +217,8 @@ def test_rule_21_a_commit_is_neither_acked_nor_shown_before_the_replicas_have_it
     run(scenario, brokers=(1, 2, 3))
 
 
-def test_rule_21_a_commit_whose_outcome_is_unknown_is_never_acked_and_may_still_appear() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_whose_outcome_is_unknown_is_never_acked_and_may_still_appear() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         under_test.log.auto = False
@@ -230,7 +233,8 @@ def test_rule_21_a_commit_whose_outcome_is_unknown_is_never_acked_and_may_still_
     run(scenario, brokers=(1, 2, 3))
 
 
-def test_rule_21_a_commit_is_seen_whatever_becomes_of_its_group_while_it_waits_for_its_turn() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_is_seen_whatever_becomes_of_its_group_while_it_waits_for_its_turn() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         first = asyncio.create_task(coordinator.commit_offsets(commit_request("g", {("t", 0): 5})))
@@ -245,7 +249,8 @@ def test_rule_21_a_commit_is_seen_whatever_becomes_of_its_group_while_it_waits_f
     run(scenario)
 
 
-def test_rule_21_a_commit_that_waits_for_its_turn_keeps_its_group_from_expiring() -> None:
+@pytest.mark.rules("21")
+def test_a_commit_that_waits_for_its_turn_keeps_its_group_from_expiring() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         member_id, _ = await under_test.joined("g")
@@ -473,7 +478,8 @@ def test_an_expiry_time_of_its_own_counts_instead_of_the_retention() -> None:
     run(scenario)
 
 
-def test_rule_28_a_jump_of_the_clock_moves_expiry_alone() -> None:
+@pytest.mark.rules("28")
+def test_a_jump_of_the_clock_moves_expiry_alone() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         await under_test.coordinator.commit_offsets(commit_request("g", {("t", 0): 1}))
         under_test.clock.wall_offset_ms -= 30 * DAY_MS
@@ -517,10 +523,11 @@ async def commit_5(
     return result.errors[0]
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("protocol", ["classic", "consumer", None])
 @pytest.mark.parametrize(("epoch", "stored_epoch"), [(0, None), (2, 2), (3, 3), (99, None)])
-def test_rule_21_a_commit_is_stored_if_its_sender_was_no_member_when_the_topic_was_deleted(
+def test_a_commit_is_stored_if_its_sender_was_no_member_when_the_topic_was_deleted(
     epoch: int, stored_epoch: int | None, protocol: str | None, in_transaction: bool
 ) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
@@ -535,10 +542,11 @@ def test_rule_21_a_commit_is_stored_if_its_sender_was_no_member_when_the_topic_w
     run(scenario)
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.parametrize("epoch", [0, 2])
-def test_rule_21_an_offset_of_a_deleted_topic_gets_an_error(epoch: int, protocol: str, in_transaction: bool) -> None:
+def test_an_offset_of_a_deleted_topic_gets_an_error(epoch: int, protocol: str, in_transaction: bool) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         member = await join_as(under_test, protocol)
         await create_again(under_test, first_epoch=3)

@@ -410,7 +410,8 @@ def test_it_counts_towards_the_limit_of_groups() -> None:
     run(scenario)
 
 
-def test_rule_21_a_response_without_a_record_waits_for_earlier_records() -> None:
+@pytest.mark.rules("21")
+def test_a_response_without_a_record_waits_for_earlier_records() -> None:
     async def scenario(world: World) -> None:
         world.log.auto = False
         beats = [asyncio.create_task(world.coordinator.kind_heartbeat(ShareLike)) for _ in range(2)]

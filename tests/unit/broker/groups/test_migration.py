@@ -449,9 +449,10 @@ def test_a_static_member_comes_back_to_a_group_that_no_batch_can_take_over() -> 
     run(scenario)
 
 
+@pytest.mark.rules("22")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_rule_22_holds_while_consumers_of_both_protocols_come_and_go(seed: int) -> None:
+def test_no_partition_has_two_owners_while_consumers_of_both_protocols_come_and_go(seed: int) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         dice = random.Random(seed)
         clients: list[Client] = []

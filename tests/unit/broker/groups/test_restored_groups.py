@@ -55,9 +55,10 @@ async def restore_log(test: CoordinatorUnderTest) -> None:
     await test.failover()
 
 
+@pytest.mark.rules("51")
 @pytest.mark.parametrize("is_in_backup", [True, False])
 @pytest.mark.parametrize("join", [classic, consumer, share, streams])
-def test_rule_51_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_backup: bool) -> None:
+def test_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_backup: bool) -> None:
     async def main(loop: VirtualLoop) -> None:
         async with CoordinatorUnderTest(loop, topics=TOPICS) as test:
             if is_in_backup:

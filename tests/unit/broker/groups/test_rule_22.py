@@ -7,6 +7,7 @@ under random faults.
 
 from __future__ import annotations
 
+import pytest
 from harness.classic_groups import LATER, SESSION_MS, Shell, join, new_member, settle, stable, sync
 from klamm.broker.groups.group_request import GroupState, JoinResult
 from klamm.broker.groups.records import parse_group_metadata
@@ -19,7 +20,8 @@ def completing(shell: Shell) -> list[JoinResult]:
     return [call.response for call in calls]
 
 
-def test_rule_22_no_member_gets_an_assignment_before_it_is_committed() -> None:
+@pytest.mark.rules("22")
+def test_no_member_gets_an_assignment_before_it_is_committed() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     early = shell.sync(sync(follower))
@@ -32,7 +34,8 @@ def test_rule_22_no_member_gets_an_assignment_before_it_is_committed() -> None:
     assert (mine.response.assignment, late.response.assignment) == (b"1", b"0")
 
 
-def test_rule_22_a_generation_has_one_assignment_whatever_its_leader_says_later() -> None:
+@pytest.mark.rules("22")
+def test_a_generation_has_one_assignment_whatever_its_leader_says_later() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     shell.sync(sync(leader, {leader.member_id: b"0", follower.member_id: b"1"}))
@@ -47,7 +50,8 @@ def test_rule_22_a_generation_has_one_assignment_whatever_its_leader_says_later(
     assert [metadata.generation for metadata in in_log].count(leader.generation_id) == 1
 
 
-def test_rule_22_a_followers_assignment_is_not_taken() -> None:
+@pytest.mark.rules("22")
+def test_a_followers_assignment_is_not_taken() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     waits = shell.sync(sync(follower, {follower.member_id: b"0", leader.member_id: b""}))
@@ -55,7 +59,8 @@ def test_rule_22_a_followers_assignment_is_not_taken() -> None:
     assert not shell.waiting
 
 
-def test_rule_22_a_stale_leaders_assignment_is_refused() -> None:
+@pytest.mark.rules("22")
+def test_a_stale_leaders_assignment_is_refused() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     waits = shell.join(join(follower.member_id, protocols=(("range", b"new"),)))
@@ -68,7 +73,8 @@ def test_rule_22_a_stale_leaders_assignment_is_refused() -> None:
     assert not shell.waiting
 
 
-def test_rule_22_no_member_gets_an_assignment_that_is_committed_too_late() -> None:
+@pytest.mark.rules("22")
+def test_no_member_gets_an_assignment_that_is_committed_too_late() -> None:
     shell = Shell()
     leader, follower = completing(shell)
     late = shell.sync(sync(leader, {leader.member_id: b"old", follower.member_id: b"old"}))
@@ -81,7 +87,8 @@ def test_rule_22_no_member_gets_an_assignment_that_is_committed_too_late() -> No
     assert {member.assignment for member in shell.group.described().members} == {b""}
 
 
-def test_rule_22_a_new_coordinator_goes_on_with_the_assignment_of_the_log() -> None:
+@pytest.mark.rules("22")
+def test_a_new_coordinator_goes_on_with_the_assignment_of_the_log() -> None:
     shell = Shell()
     results = stable(shell, 3)
     before = {member.member_id: member.assignment for member in shell.group.described().members}

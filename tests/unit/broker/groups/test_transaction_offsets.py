@@ -67,9 +67,10 @@ async def end(under_test: CoordinatorUnderTest, **marker: Any) -> None:
 # --- when they count --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("T32")
 @pytest.mark.parametrize(("commits", "after"), [(True, 5), (False, 1)])
 @pytest.mark.parametrize("moves", [False, True])
-def test_t32_an_offset_waits_for_the_end_of_its_transaction_whoever_coordinates_then(
+def test_an_offset_waits_for_the_end_of_its_transaction_whoever_coordinates_then(
     commits: bool, after: int, moves: bool
 ) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
@@ -87,7 +88,8 @@ def test_t32_an_offset_waits_for_the_end_of_its_transaction_whoever_coordinates_
     run(scenario)
 
 
-def test_t33_a_commit_of_protocol_1_that_comes_late_replaces_no_newer_offset() -> None:
+@pytest.mark.rules("T33")
+def test_a_commit_of_protocol_1_that_comes_late_replaces_no_newer_offset() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         async def commit(offset: int, over: ClientConnection) -> ErrorCode:
             request = transactional(commit_request("g", {("t", 0): offset}), connection=over)
@@ -119,7 +121,8 @@ def test_a_fetch_of_all_offsets_names_those_that_a_transaction_will_decide() -> 
     run(scenario)
 
 
-def test_t33_the_later_commit_counts_not_the_one_whose_transaction_ended_later() -> None:
+@pytest.mark.rules("T33")
+def test_the_later_commit_counts_not_the_one_whose_transaction_ended_later() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         await put_in_transaction(under_test, 5, producer_id=1)
         await put_in_transaction(under_test, 6, producer_id=2)
@@ -137,11 +140,10 @@ def test_t33_the_later_commit_counts_not_the_one_whose_transaction_ended_later()
     run(scenario)
 
 
+@pytest.mark.rules("T35")
 @pytest.mark.parametrize("has_offset", [False, True])
 @pytest.mark.parametrize("whole_group", [False, True])
-def test_t35_a_deleted_offset_does_not_come_back_with_the_end_of_a_transaction(
-    has_offset: bool, whole_group: bool
-) -> None:
+def test_a_deleted_offset_does_not_come_back_with_the_end_of_a_transaction(has_offset: bool, whole_group: bool) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
         if has_offset:
@@ -161,7 +163,8 @@ def test_t35_a_deleted_offset_does_not_come_back_with_the_end_of_a_transaction(
     run(scenario)
 
 
-def test_t35_an_offset_of_a_deleted_topic_neither_comes_back_nor_holds_up_the_next_topic_of_the_name() -> None:
+@pytest.mark.rules("T35")
+def test_an_offset_of_a_deleted_topic_neither_comes_back_nor_holds_up_the_next_topic_of_the_name() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         await put_in_transaction(under_test, 5)
         under_test.log.append_errors.append(ErrorCode.NOT_ENOUGH_REPLICAS)  # its tombstone is not written at once
@@ -199,7 +202,8 @@ def test_a_group_does_not_expire_while_an_offset_waits(has_offset: bool) -> None
 # --- markers ----------------------------------------------------------------------------------------------------
 
 
-def test_t31_a_marker_is_answered_when_the_replicas_have_it_and_fetches_show_its_effect() -> None:
+@pytest.mark.rules("T31")
+def test_a_marker_is_answered_when_the_replicas_have_it_and_fetches_show_its_effect() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator, log = under_test.coordinator, under_test.log
         await put(under_test, 1)
@@ -302,6 +306,7 @@ async def error_of(under_test: CoordinatorUnderTest, transaction: ProducerTransa
     return error
 
 
+@pytest.mark.rules("T34")
 @pytest.mark.parametrize(
     ("answered", "expected", "expected_of_older_clients"),
     [
@@ -313,7 +318,7 @@ async def error_of(under_test: CoordinatorUnderTest, transaction: ProducerTransa
         (ErrorCode.NOT_LEADER_OR_FOLLOWER, *(ErrorCode.NOT_COORDINATOR,) * 2),
     ],
 )
-def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset(
+def test_the_coordinator_of_the_transaction_is_asked_before_the_first_offset(
     answered: ErrorCode, expected: ErrorCode, expected_of_older_clients: ErrorCode
 ) -> None:
     asked: list[Any] = []
@@ -338,7 +343,8 @@ def test_t34_the_coordinator_of_the_transaction_is_asked_before_the_first_offset
     run(scenario)
 
 
-def test_t34_nothing_is_written_if_the_transaction_ends_while_its_coordinator_is_asked() -> None:
+@pytest.mark.rules("T34")
+def test_nothing_is_written_if_the_transaction_ends_while_its_coordinator_is_asked() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         async def slow(*_: Any) -> ErrorCode:
             await end(under_test, commits=False)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 from harness.coordinator import commit_request, end_marker, fetch_request, transactional
 from harness.kafka_listener import OneBroker
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
@@ -28,7 +29,8 @@ class Coordinator:
         return [self.response] * len(question.partitions)
 
 
-def test_t14_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_transaction(tmp_path: Path) -> None:
+@pytest.mark.rules("T14")
+def test_a_late_marker_of_protocol_1_decides_on_no_offsets_of_the_next_transaction(tmp_path: Path) -> None:
     async def main() -> None:
         broker = OneBroker(tmp_path, verifier=Coordinator())
         groups = broker.groups

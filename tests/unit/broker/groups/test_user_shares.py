@@ -91,6 +91,7 @@ async def fill(groups: GroupCoordinator, add: Add, user: str = "greedy") -> int:
     pytest.fail("there is no limit")
 
 
+@pytest.mark.buffers("group_state")
 @pytest.mark.parametrize(
     "add", [offset, offset_in_transaction, classic_group, consumer_member, share_group, streams_member]
 )
@@ -109,6 +110,7 @@ def test_the_stored_state_of_one_user_leaves_room_for_another(add: Add) -> None:
     run(scenario, max_bytes=150_000)
 
 
+@pytest.mark.buffers("groups")
 def test_the_groups_of_one_user_leave_room_for_another() -> None:
     async def scenario(broker: CoordinatorUnderTest) -> None:
         assert await fill(broker.coordinator, classic_group) == 9
@@ -119,6 +121,7 @@ def test_the_groups_of_one_user_leave_room_for_another() -> None:
     run(scenario, max_groups=10)
 
 
+@pytest.mark.buffers("group_members")
 @pytest.mark.parametrize("add", [classic_group, pending_id, streams_member])
 def test_the_members_of_one_user_leave_room_for_another(add: Add) -> None:
     async def scenario(broker: CoordinatorUnderTest) -> None:

@@ -582,6 +582,7 @@ def test_a_request_above_the_share_does_not_wait_for_long_polls(size: int) -> No
         run(test, queued_request_bytes_max=1_000_000)
 
 
+@pytest.mark.buffers("kafka_requests")
 @pytest.mark.parametrize("attackers", [1, 3])
 def test_unfinished_requests_of_some_users_do_not_stop_another(attackers: int) -> None:
     async def test(served: Serving) -> None:
@@ -624,6 +625,7 @@ def test_a_stalled_request_is_closed_only_when_another_waits_for_its_memory(monk
         run(test, queued_request_bytes_max=1_000_000)
 
 
+@pytest.mark.buffers("kafka_paused")
 def test_only_so_many_connections_of_a_user_wait_for_memory() -> None:
     async def test(served: Serving) -> None:
         served.listener.limits.paused.limit = 4 * connection._PLAIN_READ_AHEAD_BYTES
@@ -635,6 +637,7 @@ def test_only_so_many_connections_of_a_user_wait_for_memory() -> None:
     run(test, queued_request_bytes_max=1_000_000)
 
 
+@pytest.mark.buffers("kafka_connections")
 def test_one_address_cannot_take_all_connections() -> None:
     async def test(served: Serving) -> None:
         async with AsyncExitStack() as stack:
@@ -785,7 +788,8 @@ def test_a_connection_that_arrives_during_a_stop_is_closed() -> None:
     run(test)
 
 
-def test_rule_20_nobody_is_accepted_before_it_serves() -> None:
+@pytest.mark.rules("20")
+def test_nobody_is_accepted_before_it_serves() -> None:
     """The port is bound, because the registration names it, but it refuses connections."""
 
     async def main() -> None:

@@ -374,6 +374,7 @@ def test_the_time_for_a_login_begins_when_the_broker_reads(monkeypatch: pytest.M
     run(test, login_seconds_max=1.0, connection_rate_max=1)
 
 
+@pytest.mark.buffers("kafka_logins")
 def test_when_memory_before_the_login_is_short_the_largest_holders_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as modest, served.client() as greedy, served.client() as other:

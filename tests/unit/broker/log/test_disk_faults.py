@@ -31,7 +31,8 @@ def log(disk: FakeFileSystem) -> PartitionLog:
     return log
 
 
-def test_rule_27_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: PartitionLog) -> None:
+@pytest.mark.rules("27")
+def test_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: PartitionLog) -> None:
     before, path = content(log), log.segments.active.path
     size = len(disk.files[path].data)
     for free_bytes in (0, 1, 40, 70):
@@ -46,7 +47,8 @@ def test_rule_27_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: Par
     assert content(log).startswith(before)
 
 
-def test_rule_27_what_cannot_be_cut_off_marks_the_log_as_failed(disk: FakeFileSystem, log: PartitionLog) -> None:
+@pytest.mark.rules("27")
+def test_what_cannot_be_cut_off_marks_the_log_as_failed(disk: FakeFileSystem, log: PartitionLog) -> None:
     disk.capacity = disk.used + 40
     disk.fail_next("truncate", errno.EIO, path_end=".log")
     with pytest.raises(KafkaStorageError):
@@ -64,7 +66,8 @@ def test_rule_27_what_cannot_be_cut_off_marks_the_log_as_failed(disk: FakeFileSy
     assert content(again) == content(log)
 
 
-def test_rule_40_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: FakeFileSystem, log: PartitionLog) -> None:
+@pytest.mark.rules("40")
+def test_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: FakeFileSystem, log: PartitionLog) -> None:
     before = content(log)
     log.close()
     log = reopened(disk, clean=True, recovery_point=10)
@@ -79,8 +82,9 @@ def test_rule_40_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: Fake
     assert content(again).startswith(before)
 
 
+@pytest.mark.rules("27")
 @pytest.mark.parametrize("operation", ["open", "pwrite", "truncate", "replace"])
-def test_rule_27_a_failed_roll_leaves_the_old_segment_active(operation: str, disk: FakeFileSystem) -> None:
+def test_a_failed_roll_leaves_the_old_segment_active(operation: str, disk: FakeFileSystem) -> None:
     for skip in range(8):
         disk = FakeFileSystem()
         log = new_log(disk)
@@ -120,7 +124,8 @@ def test_a_look_at_the_batches_that_fails_half_way_moves_no_end(
     assert segment.offset_index.count >= entries
 
 
-def test_rule_27_a_follower_keeps_the_batches_before_the_failure(disk: FakeFileSystem, log: PartitionLog) -> None:
+@pytest.mark.rules("27")
+def test_a_follower_keeps_the_batches_before_the_failure(disk: FakeFileSystem, log: PartitionLog) -> None:
     batches = [bytes(record_batch([b"z" * 60], base_offset=10 + number)) for number in range(6)]
     disk.fail_next("pwrite", path_end=".log", skip=1)
     with pytest.raises(KafkaStorageError):
@@ -276,7 +281,8 @@ def test_the_indexes_of_a_segment_that_rolls_where_a_flush_ended_are_synced(disk
         assert disk.files[path].durable == bytes(disk.files[path].data) != b""
 
 
-def test_rule_18_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("18")
+def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSystem) -> None:
     """A power cut destroyed the roll's index entries, though everything before the recovery point counts as synced."""
     config = replace(SMALL, segment_bytes=2_000)
     log = new_log(disk, config)

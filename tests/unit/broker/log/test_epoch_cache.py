@@ -64,16 +64,18 @@ def test_assign_refuses_what_cannot_be() -> None:
             cache().assign(LeaderEpoch(epoch), Offset(start))
 
 
+@pytest.mark.rules("14")
 @pytest.mark.parametrize(
     ("end", "entries"),
     [(0, []), (9, [(1, 0)]), (10, [(1, 0)]), (11, [(1, 0), (2, 10)]), (99, [(1, 0), (2, 10), (3, 20)])],
 )
-def test_rule_14_truncate_from_end(end: int, entries: list[tuple[int, int]]) -> None:
+def test_truncate_from_end(end: int, entries: list[tuple[int, int]]) -> None:
     subject = cache((1, 0), (2, 10), (3, 20))
     assert subject.truncate_from_end(Offset(end)) is (len(entries) < 3)
     assert list(subject.entries) == entries
 
 
+@pytest.mark.rules("14")
 @pytest.mark.parametrize(
     ("start", "entries", "changed"),
     [
@@ -83,7 +85,7 @@ def test_rule_14_truncate_from_end(end: int, entries: list[tuple[int, int]]) -> 
         (25, [(3, 25)], True),
     ],
 )
-def test_rule_14_truncate_from_start(start: int, entries: list[tuple[int, int]], changed: bool) -> None:
+def test_truncate_from_start(start: int, entries: list[tuple[int, int]], changed: bool) -> None:
     subject = cache((1, 0), (2, 10), (3, 20))
     assert subject.truncate_from_start(Offset(start)) is changed
     assert list(subject.entries) == entries

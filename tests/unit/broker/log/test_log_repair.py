@@ -99,10 +99,11 @@ HARMS: dict[str, Harm] = {
 }
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
 @pytest.mark.parametrize("number", [0, 1, -1], ids=["first", "middle", "active"])
 @pytest.mark.parametrize("harm", HARMS)
-def test_rule_39_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, max_bytes: int) -> None:
+def test_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, max_bytes: int) -> None:
     (_, peer), (disk, log) = _filled(), _filled()
     intact = _served(peer)
     HARMS[harm](disk, _path(log, number))
@@ -122,8 +123,9 @@ def test_rule_39_the_rest_is_served_and_the_range_is_repaired(harm: str, number:
     assert [again.offset_for_timestamp(1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("harm", HARMS)
-def test_rule_39_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
+def test_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
     disk, log = _filled()
     assert not _scrub(log)
     HARMS[harm](disk, _path(log, 1))
@@ -132,9 +134,10 @@ def test_rule_39_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
     assert len(_scrub(log)) == len(log.damage.ranges) == 1
 
 
+@pytest.mark.rules("39")
 @pytest.mark.slow
 @pytest.mark.parametrize("harm", ["bit", "sector", "short"])
-def test_rule_39_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
+def test_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
     _, peer = _filled()
     intact = _served(peer)
     for steps in range(100):
@@ -200,8 +203,9 @@ def test_a_file_that_is_deleted_while_it_is_open_is_written_again_without_a_peer
     assert content(_reopened(disk)) == intact
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_open", [True, False], ids=["from the open files", "from a peer"])
-def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is_open: bool) -> None:
+def test_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is_open: bool) -> None:
     (_, peer), (disk, log) = _filled(), _filled()
     for segment in log.segments:
         segment.close_file()
@@ -217,9 +221,10 @@ def test_rule_40_a_folder_that_is_deleted_while_the_log_is_open_is_made_again(is
     assert content(_reopened(disk)) == content(peer)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_open", [True, False], ids=["from the open files", "from a peer"])
 @pytest.mark.parametrize("lost", ["folder", "files"])
-def test_rule_40_a_compacted_log_that_is_written_again_still_knows_of_its_gaps(lost: str, is_open: bool) -> None:
+def test_a_compacted_log_that_is_written_again_still_knows_of_its_gaps(lost: str, is_open: bool) -> None:
     own, peer = CleanedDisk(), CleanedDisk()
     for each in (own, peer):
         for number in range(60):
@@ -245,9 +250,10 @@ def _set_aside(disk: FakeFileSystem) -> list[bytes]:
     return [data for path, data in disk.contents().items() if "-stray/" in path and path.endswith(".log")]
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("number", [1, -1], ids=["middle", "active"])
 @pytest.mark.parametrize("copy", ["intact", "short", "foreign"])
-def test_rule_40_a_stop_keeps_only_an_intact_copy_that_was_put_over_a_damaged_segment(number: int, copy: str) -> None:
+def test_a_stop_keeps_only_an_intact_copy_that_was_put_over_a_damaged_segment(number: int, copy: str) -> None:
     disk, log = _filled()
     intact, path = content(log), _path(log, number)
     data = disk.contents()[path]
@@ -264,8 +270,9 @@ def test_rule_40_a_stop_keeps_only_an_intact_copy_that_was_put_over_a_damaged_se
         assert (disk.contents()[path], _set_aside(disk)) == (damaged, [other[copy]])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_open", [True, False])
-def test_rule_40_a_file_that_is_moved_over_an_empty_segment_is_set_aside(is_open: bool) -> None:
+def test_a_file_that_is_moved_over_an_empty_segment_is_set_aside(is_open: bool) -> None:
     disk, log = _filled()
     log.roll(NOW_MS)
     segment, data = log.segments.active, disk.contents()[_path(log, 0)]
@@ -303,7 +310,8 @@ def test_a_truncation_within_a_damaged_range_keeps_the_log_end_right() -> None:
     append(log, b"idempotent", epoch=3, producer_id=1, base_sequence=0)
 
 
-def test_rule_39_nothing_is_served_that_depends_on_a_damaged_marker_until_it_is_repaired() -> None:
+@pytest.mark.rules("39")
+def test_nothing_is_served_that_depends_on_a_damaged_marker_until_it_is_repaired() -> None:
     disk, peer = FakeFileSystem(), new_log(FakeFileSystem(), CONFIG)
     log = new_log(disk, CONFIG)
     for each in (log, peer):
@@ -348,9 +356,10 @@ def test_the_scrub_rebuilds_an_index_that_does_not_fit() -> None:
     assert disk.files[path].data == before
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("compacted", ["this log", "the peer", "both"])
 @pytest.mark.parametrize("harm", ["bit", "short"])
-def test_rule_39_a_peer_may_have_compacted_more_or_less(harm: str, compacted: str) -> None:
+def test_a_peer_may_have_compacted_more_or_less(harm: str, compacted: str) -> None:
     own, peer = CleanedDisk(), CleanedDisk()
     for disk in (own, peer):
         for number in range(60):
@@ -367,9 +376,10 @@ def test_rule_39_a_peer_may_have_compacted_more_or_less(harm: str, compacted: st
     assert table(own.log) == expected and not _scrub(own.log)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
 @pytest.mark.parametrize("harm", ["short", "deleted"])
-def test_rule_39_a_range_in_which_the_log_starts_is_repaired(harm: str, max_bytes: int) -> None:
+def test_a_range_in_which_the_log_starts_is_repaired(harm: str, max_bytes: int) -> None:
     (_, peer), (disk, log) = _filled(), _filled()
     log.advance_log_start_to(Offset(6))
     HARMS[harm](disk, _path(log, 0))
@@ -378,12 +388,11 @@ def test_rule_39_a_range_in_which_the_log_starts_is_repaired(harm: str, max_byte
     assert content(log) == content(peer, 6) and not _scrub(log)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("max_bytes", [0, 1 << 20], ids=["by batch", "at once"])
 @pytest.mark.parametrize("harm", ["zeros", "short"])
 @pytest.mark.parametrize("keys", ["abaaacdea", "abaaaaaaa"])
-def test_rule_39_a_range_is_repaired_if_the_log_starts_in_a_gap_of_the_peer(
-    keys: str, harm: str, max_bytes: int
-) -> None:
+def test_a_range_is_repaired_if_the_log_starts_in_a_gap_of_the_peer(keys: str, harm: str, max_bytes: int) -> None:
     own, peer = CleanedDisk(), CleanedDisk()
     for disk in (own, peer):
         for key in keys:
@@ -410,12 +419,13 @@ def _batches(*bases: int, epoch: int = 3) -> bytes:
     return b"".join(bytes(record_batch([b"a", b"b"], base_offset=base, leader_epoch=epoch)) for base in bases)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize(
     "records",
     [_batches(10, epoch=2), _batches(12), _batches(9), _batches(10, 12, 14), _batches(10)[:-1] + b"!", bytes(100)],
     ids=["another history", "a gap", "begins before", "ends after", "a wrong CRC", "zeros"],
 )
-def test_rule_39_batches_that_do_not_fit_are_refused(records: bytes) -> None:
+def test_batches_that_do_not_fit_are_refused(records: bytes) -> None:
     with pytest.raises(CorruptRecordError):
         checked_piece(records, 10, 15, epochs=EPOCHS, peer=PeerLog(), is_log_start=False)
 
@@ -441,7 +451,8 @@ def _with_gap() -> tuple[FakeFileSystem, PartitionLog]:
     return disk, log
 
 
-def test_rule_51_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
+@pytest.mark.rules("51")
+def test_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
     disk, log = _with_gap()
     _, peer = _with_gap()
     path = log.segments.containing(GAP_END).path
@@ -455,8 +466,9 @@ def test_rule_51_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
     assert content(again) == content(peer)
 
 
+@pytest.mark.rules("51")
 @pytest.mark.parametrize("way", ["by batch", "at once", "given up"])
-def test_rule_51_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
+def test_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
     disk, log = _with_gap()
     _, peer = _with_gap()
     disk.flip_bit(_path(log, 1), 8 * 40)

@@ -38,9 +38,10 @@ def start_over(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(50))
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
 @pytest.mark.parametrize("delete", [retain, start_over])
-def test_rule_36_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
+def test_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
     delete: Callable[[PartitionLog], object],
 ) -> None:
     for changes in count():
@@ -60,7 +61,8 @@ def test_rule_36_wherever_the_power_fails_no_deleted_segment_passes_for_a_missin
     assert changes > 3
 
 
-def test_rule_36_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() -> None:
+@pytest.mark.rules("36")
+def test_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() -> None:
     disk = FakeFileSystem()
     assert retain(filled(disk)) == 3
     disk.crash()
@@ -82,7 +84,8 @@ def test_a_checkpoint_explains_a_start_that_deleted_no_segment() -> None:
     assert reopened(disk, clean=True, log_start_offset=2).state.explained_to == 2
 
 
-def test_rule_36_a_start_that_nothing_explains_is_not_explained_by_the_next_checkpoint() -> None:
+@pytest.mark.rules("36")
+def test_a_start_that_nothing_explains_is_not_explained_by_the_next_checkpoint() -> None:
     disk = FakeFileSystem()
     start_over(filled(disk))
     disk.crash()
@@ -114,7 +117,8 @@ def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can
     assert retain(log) == 3
 
 
-def test_rule_36_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
+@pytest.mark.rules("36")
+def test_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
     log = filled(FakeFileSystem())
     log.applies_retention = False
     assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0

@@ -23,7 +23,8 @@ def test_creating_a_log_does_not_wait_for_the_disk(monkeypatch: pytest.MonkeyPat
     assert (disk.syncs, read_state(disk, DIRECTORY)) == (0, FoundState(log.state.stored, is_intact=True))
 
 
-def test_rule_40_a_write_that_is_torn_at_any_byte_leaves_the_old_state_or_the_new_one() -> None:
+@pytest.mark.rules("40")
+def test_a_write_that_is_torn_at_any_byte_leaves_the_old_state_or_the_new_one() -> None:
     disk = FakeFileSystem()
     old = new_log(disk).state.stored
     new = old._replace(cleaned_by=7, removed_below=5)
@@ -32,9 +33,10 @@ def test_rule_40_a_write_that_is_torn_at_any_byte_leaves_the_old_state_or_the_ne
         assert read_state(disk, DIRECTORY).stored in (old, new)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("slot", [0, 1])
 @pytest.mark.parametrize("is_unreadable", [False, True])
-def test_rule_40_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_unreadable: bool) -> None:
+def test_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_unreadable: bool) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     log.state.allow_gaps(9, 2)
@@ -48,8 +50,9 @@ def test_rule_40_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_u
     assert read_state(disk, DIRECTORY) == FoundState(log.state.stored, is_intact=True)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.parametrize("overwrites_in_place", [True, False])
-def test_rule_36_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
+def test_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
     disk = FakeFileSystem()
     log = new_log(disk, replace(SMALL, retention_ms=1))
     for _ in range(20):
@@ -70,9 +73,10 @@ def test_a_change_whose_sync_has_failed_is_written_again() -> None:
     assert disk.files[STATE].durable == state.stored.encode()
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("compactions_before", [0, 1])
-def test_rule_41_an_old_state_file_is_noticed_and_costs_nothing(clean: bool, compactions_before: int) -> None:
+def test_an_old_state_file_is_noticed_and_costs_nothing(clean: bool, compactions_before: int) -> None:
     first, copies = CleanedDisk(), []
     for _ in range(2):
         copies.append(first.disk.contents()[STATE])
@@ -92,7 +96,8 @@ def test_rule_41_an_old_state_file_is_noticed_and_costs_nothing(clean: bool, com
     assert not list(second.restarted().manager.rebuilt.take())
 
 
-def test_rule_41_a_rebuilt_state_file_keeps_what_the_other_files_know_of_compaction() -> None:
+@pytest.mark.rules("41")
+def test_a_rebuilt_state_file_keeps_what_the_other_files_know_of_compaction() -> None:
     leader, follower = CleanedDisk(), CleanedDisk()
     for index in range(60):
         append_keyed(leader.log, (b"key-%d" % (index % 5), b"%d" % index), (b"single-%d" % index, b"x"))

@@ -97,14 +97,16 @@ def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean
     assert again.log_end_offset == 61
 
 
-def test_rule_18_without_the_marker_a_gap_is_damage(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("18")
+def test_without_the_marker_a_gap_is_damage(disk: FakeFileSystem) -> None:
     log = gappy(disk, *PLACES[:3], config=LogConfig())
     disk.crash()
     disk.overwrite(STATE, log.state.stored._replace(cleaned_by=NO_GAPS).encode())
     assert reopened(disk).log_end_offset == 0
 
 
-def test_rule_18_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("18")
+def test_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) -> None:
     for seed in range(20):
         disk = FakeFileSystem()
         log = new_log(disk)
@@ -118,7 +120,8 @@ def test_rule_18_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) 
         assert reopened(disk, recovery_point=1).log_end_offset in (1, 7)
 
 
-def test_rule_12_an_epoch_begins_where_the_batch_before_it_ends(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("12")
+def test_an_epoch_begins_where_the_batch_before_it_ends(disk: FakeFileSystem) -> None:
     """Another replica may hold records of an older epoch in the gap. They must not pass for the leader's."""
     log = gappy(disk, *PLACES)
     assert [tuple(entry) for entry in log.epoch_cache.entries] == [(0, 0), (1, 10), (3, 12), (4, 33)]
@@ -209,8 +212,9 @@ def test_a_truncation_between_the_last_batch_and_the_log_start(disk: FakeFileSys
     assert (log.log_start_offset, log.log_end_offset, content(log), log.failure) == (40, 40, b"", None)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("filled", range(3))
-def test_rule_18_an_empty_segment_does_not_prove_what_was_before_it(disk: FakeFileSystem, filled: int) -> None:
+def test_an_empty_segment_does_not_prove_what_was_before_it(disk: FakeFileSystem, filled: int) -> None:
     """Simulator, seed 1755: after a power cut only the names of the newest segments were on the disk. The log claimed
     all offsets up to the last name, and could not be truncated where it diverged from the leader's."""
     log = gappy(disk, *((base, 1, 0) for base in range(2, 60, 2)))
@@ -355,7 +359,8 @@ def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records
     assert not (lacks_records and second.log.compaction.is_complete_below(Offset(1)))
 
 
-def test_rule_17_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("17")
+def test_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:
     log = gappy(disk, (0, 2, 0), (2, 1, 0))
     assert log.producer_states.forgotten_up_to == NO_PRODUCER
     take(log, 9, 1)
@@ -367,7 +372,8 @@ def test_rule_17_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSys
     assert again.producer_states.forgotten_up_to == NO_PRODUCER
 
 
-def test_rule_17_a_gap_in_front_and_an_emptied_batch_count_too(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("17")
+def test_a_gap_in_front_and_an_emptied_batch_count_too(disk: FakeFileSystem) -> None:
     assert gappy(disk, (1, 1, 0)).producer_states.forgotten_up_to == ANY_PRODUCER
     log = new_log(FakeFileSystem())
     batch = bytes(record_batch([b"x"] * 3, leader_epoch=0))
@@ -405,7 +411,8 @@ def leave_only_segments(disk: FakeFileSystem) -> None:
         disk.overwrite(path, None)
 
 
-def test_rule_40_segments_alone_show_that_their_log_has_gaps(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("40")
+def test_segments_alone_show_that_their_log_has_gaps(disk: FakeFileSystem) -> None:
     log = gappy(disk, *PLACES)
     log.close()
     leave_only_segments(disk)
@@ -414,8 +421,9 @@ def test_rule_40_segments_alone_show_that_their_log_has_gaps(disk: FakeFileSyste
     assert not log.damage and (log.state.cleaned_by, log.state.cleaned_by_epoch) == (54, 4)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("batch", range(3))
-def test_rule_40_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFileSystem, batch: int) -> None:
+def test_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFileSystem, batch: int) -> None:
     log = gappy(disk, (0, 1, 0), (1, 1, 0), (2, 1, 0), config=LogConfig())
     path, size = log.segments.active.path, log.size_bytes // 3
     log.close()
@@ -426,9 +434,10 @@ def test_rule_40_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFil
     assert not reopened(disk, clean=False).state.has_gaps
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("left", [None, b"", b"\0" * 9], ids=["deleted", "empty", "zeroed"])
-def test_rule_40_a_compacted_log_may_lose_its_state_file(clean: bool, left: bytes | None) -> None:
+def test_a_compacted_log_may_lose_its_state_file(clean: bool, left: bytes | None) -> None:
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index if index % 3 else 0), b"%d" % index))
@@ -446,9 +455,10 @@ def test_rule_40_a_compacted_log_may_lose_its_state_file(clean: bool, left: byte
     assert content(third.log) == before and not list(third.manager.rebuilt.take())
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("places", [PLACES, PLACES[:3]])
-def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_its_state_file(
+def test_a_log_that_has_copied_its_gaps_may_lose_its_state_file(
     disk: FakeFileSystem, clean: bool, places: tuple[tuple[int, int, int], ...]
 ) -> None:
     log = gappy(disk, *places)
@@ -461,7 +471,8 @@ def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_its_state_file(
     assert (content(log), log.state.cleaned_by, bool(log.damage)) == (before, end, False)
 
 
-def test_rule_40_a_summary_confirms_a_gap_before_the_last_batch(disk: FakeFileSystem) -> None:
+@pytest.mark.rules("40")
+def test_a_summary_confirms_a_gap_before_the_last_batch(disk: FakeFileSystem) -> None:
     gappy(disk, (0, 1, 0), (5, 1, 0)).close()
     disk.overwrite(STATE, None)
     assert offsets(content(reopened(disk, clean=True, recovery_point=6))) == [(0, 1), (5, 6)]

@@ -179,7 +179,8 @@ def test_truncation_below_the_first_segment_starts_over(log: PartitionLog) -> No
     assert offsets(content(log)) == [(50, 51)]
 
 
-def test_rule_13_the_epoch_is_on_disk_before_the_first_append(disk: FakeFileSystem, log: PartitionLog) -> None:
+@pytest.mark.rules("13")
+def test_the_epoch_is_on_disk_before_the_first_append(disk: FakeFileSystem, log: PartitionLog) -> None:
     append(log, b"a", epoch=1)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
     assert bytes(disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data) == b"0\n2\n1 0\n5 1\n"
@@ -187,7 +188,8 @@ def test_rule_13_the_epoch_is_on_disk_before_the_first_append(disk: FakeFileSyst
     assert log.end_offset_for_epoch(LeaderEpoch(5)) == (5, 1)
 
 
-def test_rule_14_the_epoch_cache_is_cut_even_where_the_log_is_not(log: PartitionLog) -> None:
+@pytest.mark.rules("14")
+def test_the_epoch_cache_is_cut_even_where_the_log_is_not(log: PartitionLog) -> None:
     append(log, b"a", epoch=1)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
     log.truncate_to(Offset(1))  # KAFKA-10706
@@ -196,7 +198,8 @@ def test_rule_14_the_epoch_cache_is_cut_even_where_the_log_is_not(log: Partition
     assert log.epoch_cache.entries == ((1, 0), (3, 1))
 
 
-def test_rule_14_the_epoch_cache_follows_the_log_start(log: PartitionLog) -> None:
+@pytest.mark.rules("14")
+def test_the_epoch_cache_follows_the_log_start(log: PartitionLog) -> None:
     for epoch in range(5):
         append(log, b"a", b"b", epoch=epoch)
     log.advance_log_start_to(Offset(5))
@@ -451,8 +454,9 @@ def loaded(log: PartitionLog) -> int:
     )
 
 
+@pytest.mark.rules("14")
 @pytest.mark.parametrize("seed", range(40))
-def test_rule_14_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(seed: int) -> None:
+def test_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(seed: int) -> None:
     disk, random = FakeFileSystem(), Random(seed)
     log = new_log(disk)
     for number in range(40):

@@ -57,13 +57,15 @@ def test_an_empty_active_segment_stays() -> None:
     assert count([(10, 0, -1)], retention_ms=0) == 0
 
 
-def test_rule_28_a_timestamp_in_the_future_does_not_keep_a_segment_for_ever() -> None:
+@pytest.mark.rules("28")
+def test_a_timestamp_in_the_future_does_not_keep_a_segment_for_ever() -> None:
     future = [(10, 100, NOW * 1000), (20, 100, 1)]
     assert count(future, retention_ms=499_999) == 2  # by the time of its last write
     assert count(future, retention_ms=500_000) == 0
 
 
-def test_rule_42_a_file_that_a_slow_clock_has_written_does_not_make_a_new_record_old() -> None:
+@pytest.mark.rules("42")
+def test_a_file_that_a_slow_clock_has_written_does_not_make_a_new_record_old() -> None:
     assert count([(10, 100, NOW + 5_000)], retention_ms=1_000) == 0
 
 
@@ -72,5 +74,6 @@ def test_segments_without_timestamps_age_by_their_last_write() -> None:
     assert count([(10, 100, -1), (20, 100, -1)], retention_ms=499_999) == 2
 
 
-def test_rule_28_a_clock_set_back_deletes_nothing() -> None:
+@pytest.mark.rules("28")
+def test_a_clock_set_back_deletes_nothing() -> None:
     assert count(THREE, now_ms=500, retention_ms=100) == 0

@@ -51,7 +51,8 @@ def test_a_marker_is_a_batch_of_its_own_and_ends_the_transaction(log: PartitionL
     assert (header.base_offset, header.is_control, header.is_transactional, header.base_sequence) == (2, True, True, -1)
 
 
-def test_t6_a_marker_is_taken_however_small_the_segments_are() -> None:
+@pytest.mark.rules("T6")
+def test_a_marker_is_taken_however_small_the_segments_are() -> None:
     disk, config = FakeFileSystem(), LogConfig(segment_bytes=75)
     log = new_log(disk, config)
     write(log, 7, b"")
@@ -73,8 +74,9 @@ def test_in_version_1_all_transactions_of_an_epoch_go_on_with_one_sequence(log: 
         end(log, 7)
 
 
+@pytest.mark.rules("T13")
 @pytest.mark.parametrize("restarts", [False, True])
-def test_t13_the_same_sequence_in_the_next_transaction_is_a_new_batch(restarts: bool) -> None:
+def test_the_same_sequence_in_the_next_transaction_is_a_new_batch(restarts: bool) -> None:
     """redpanda#5026: it was taken for a repeated one, and the record was lost."""
     disk = FakeFileSystem()
     log = new_log(disk)
@@ -87,7 +89,8 @@ def test_t13_the_same_sequence_in_the_next_transaction_is_a_new_batch(restarts: 
     assert (appended.base_offset, appended.duplicate) == (2, False)
 
 
-def test_t14_in_version_2_a_marker_ends_only_its_own_transaction(log: PartitionLog) -> None:
+@pytest.mark.rules("T14")
+def test_in_version_2_a_marker_ends_only_its_own_transaction(log: PartitionLog) -> None:
     """KIP-1228: the marker has the epoch after that of the transaction."""
     write(log, 7, b"a", epoch=1)
     with pytest.raises(InvalidProducerEpochError):
@@ -102,7 +105,8 @@ def test_t14_in_version_2_a_marker_ends_only_its_own_transaction(log: PartitionL
     assert open_epoch(log) == 2
 
 
-def test_t14_in_version_1_a_marker_with_the_number_of_an_earlier_decision_ends_nothing(log: PartitionLog) -> None:
+@pytest.mark.rules("T14")
+def test_in_version_1_a_marker_with_the_number_of_an_earlier_decision_ends_nothing(log: PartitionLog) -> None:
     write(log, 7, b"a")
     assert not end(log, 7, coordinator_epoch=3, decision=10).duplicate
     write(log, 7, b"b", sequence=1)
@@ -115,7 +119,8 @@ def test_t14_in_version_1_a_marker_with_the_number_of_an_earlier_decision_ends_n
     assert not end(log, 7, coordinator_epoch=3, decision=11).duplicate
 
 
-def test_t14_the_decisions_of_a_new_coordinator_are_later_whatever_their_numbers(log: PartitionLog) -> None:
+@pytest.mark.rules("T14")
+def test_the_decisions_of_a_new_coordinator_are_later_whatever_their_numbers(log: PartitionLog) -> None:
     end(log, 7, coordinator_epoch=3, decision=10)
     assert not end(log, 7, coordinator_epoch=4, decision=1).duplicate
     assert end(log, 7, coordinator_epoch=4, decision=1).duplicate
@@ -141,7 +146,8 @@ def test_a_marker_that_was_truncated_is_not_taken_for_a_repeated_one(log: Partit
     assert not end(log, 7, decision=10).duplicate
 
 
-def test_t15_a_repeated_marker_changes_nothing_and_is_not_refused(log: PartitionLog) -> None:
+@pytest.mark.rules("T15")
+def test_a_repeated_marker_changes_nothing_and_is_not_refused(log: PartitionLog) -> None:
     """KAFKA-19999."""
     write(log, 7, b"a", epoch=1)
     end(log, 7, epoch=2, version=2)
@@ -152,7 +158,8 @@ def test_t15_a_repeated_marker_changes_nothing_and_is_not_refused(log: Partition
     assert (content(log), log.producer_states.encode()) == (before, states)
 
 
-def test_t10_after_the_marker_of_version_2_no_batch_of_the_earlier_epoch_is_appended(log: PartitionLog) -> None:
+@pytest.mark.rules("T10")
+def test_after_the_marker_of_version_2_no_batch_of_the_earlier_epoch_is_appended(log: PartitionLog) -> None:
     write(log, 7, b"a", epoch=1)
     end(log, 7, epoch=2, version=2, commits=False)
     with pytest.raises(InvalidProducerEpochError):
@@ -188,7 +195,8 @@ def test_a_batch_outside_of_the_open_transaction_is_refused(log: PartitionLog) -
     assert append(log, b"b", producer_id=7, base_sequence=1).base_offset == 2
 
 
-def test_t12_in_version_2_an_unknown_producer_begins_at_zero_under_every_leader(log: PartitionLog) -> None:
+@pytest.mark.rules("T12")
+def test_in_version_2_an_unknown_producer_begins_at_zero_under_every_leader(log: PartitionLog) -> None:
     states = log.producer_states
     states.forgotten_up_to = ANY_PRODUCER
     states.take_any_sequence_of(7)
@@ -215,7 +223,8 @@ def test_a_coordinators_batches_are_neither_checked_for_sequence_nor_taken_for_d
 # -- the last stable offset
 
 
-def test_t17_an_open_transaction_hides_everything_after_its_first_record(log: PartitionLog) -> None:
+@pytest.mark.rules("T17")
+def test_an_open_transaction_hides_everything_after_its_first_record(log: PartitionLog) -> None:
     assert stable(log) == 0
     append(log, b"a", b"b")
     assert stable(log) == 2
@@ -229,7 +238,8 @@ def test_t17_an_open_transaction_hides_everything_after_its_first_record(log: Pa
     assert stable(log) == log.log_end_offset == 8
 
 
-def test_t17_an_ended_transaction_counts_once_the_high_watermark_has_passed_its_marker(log: PartitionLog) -> None:
+@pytest.mark.rules("T17")
+def test_an_ended_transaction_counts_once_the_high_watermark_has_passed_its_marker(log: PartitionLog) -> None:
     write(log, 7, b"a")  # 0 to 3
     write(log, 8, b"b")  # 1 to 2
     end(log, 8)
@@ -316,7 +326,8 @@ def test_thousands_of_markers_above_the_high_watermark_take_little_memory(monkey
 # -- producers that are forgotten
 
 
-def test_t20_a_producer_with_an_open_transaction_is_never_forgotten(
+@pytest.mark.rules("T20")
+def test_a_producer_with_an_open_transaction_is_never_forgotten(
     log: PartitionLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """KAFKA-9144."""

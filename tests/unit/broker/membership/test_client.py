@@ -34,9 +34,10 @@ def test_a_command_reaches_the_active_controller_from_any_bootstrap_address() ->
     asyncio.run(main())
 
 
+@pytest.mark.rules("16")
 @pytest.mark.slow
 @pytest.mark.parametrize("code", [ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT])
-def test_rule_16_a_command_of_unknown_outcome_is_sent_again_under_its_request_id(code: ErrorCode) -> None:
+def test_a_command_of_unknown_outcome_is_sent_again_under_its_request_id(code: ErrorCode) -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum:
             client = ControllerClient(quorum.addresses, SystemClock())

@@ -99,7 +99,8 @@ async def a_node(
     await node.client.close()
 
 
-def test_rule_20_it_runs_once_its_image_shows_it_unfenced_and_not_a_heartbeat_later() -> None:
+@pytest.mark.rules("20")
+def test_it_runs_once_its_image_shows_it_unfenced_and_not_a_heartbeat_later() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.on_command, quorum.on_heartbeat = quorum.register, quorum.unfence_caught_up
@@ -127,7 +128,8 @@ def test_the_epoch_of_a_clean_stop_is_passed_on() -> None:
     asyncio.run(main())
 
 
-def test_rule_19_the_epoch_of_a_killed_process_is_passed_on_and_the_new_one_is_noted_before_anything_else() -> None:
+@pytest.mark.rules("19")
+def test_the_epoch_of_a_killed_process_is_passed_on_and_the_new_one_is_noted_before_anything_else() -> None:
     async def main() -> None:
         noted: list[int] = []
         async with FakeQuorum() as quorum, a_node(quorum) as node:
@@ -182,8 +184,9 @@ def test_a_registration_that_is_refused_for_good_raises(code: ErrorCode, error: 
     asyncio.run(main())
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize("code", [ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED])
-def test_rule_11_a_refused_epoch_is_replaced_by_registering_the_same_incarnation_again(code: ErrorCode) -> None:
+def test_a_refused_epoch_is_replaced_by_registering_the_same_incarnation_again(code: ErrorCode) -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.on_command, quorum.on_heartbeat = quorum.register, quorum.unfence_caught_up
@@ -261,7 +264,8 @@ def test_a_controller_that_answers_nothing_is_left() -> None:
     asyncio.run(main())
 
 
-def test_rule_26_controlled_shutdown_lasts_until_the_controller_says_so() -> None:
+@pytest.mark.rules("26")
+def test_controlled_shutdown_lasts_until_the_controller_says_so() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.on_command, quorum.on_heartbeat = quorum.register, quorum.unfence_caught_up

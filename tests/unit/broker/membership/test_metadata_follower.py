@@ -151,7 +151,8 @@ def test_records_sent_twice_are_replayed_once() -> None:
     asyncio.run(main())
 
 
-def test_rule_20_a_broker_does_not_live_through_its_own_past_again() -> None:
+@pytest.mark.rules("20")
+def test_a_broker_does_not_live_through_its_own_past_again() -> None:
     # The history arrives in pieces, and in one of them the partition was on another broker. Acting on that would delete
     # the log, or make this broker lead in an epoch that is long over.
     def moved(epoch: int, *replicas: int) -> MetadataRecord:

@@ -43,7 +43,8 @@ def _stored() -> tuple[FakeFileSystem, MetadataImage]:
     return disk, cluster.image
 
 
-def test_rule_43_the_position_is_written_at_once_and_the_copy_by_the_stop() -> None:
+@pytest.mark.rules("43")
+def test_the_position_is_written_at_once_and_the_copy_by_the_stop() -> None:
     disk, image = _stored()
     copy = read_copy(disk, "/data")
     assert copy is not None and MetadataImage.empty().replay(copy.records, copy.position.end_offset) == image
@@ -91,8 +92,9 @@ def test_a_deletion_goes_on_while_the_disk_hangs_and_is_copied_afterwards() -> N
         run_virtual(main)
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize("name", [POSITION_FILE, COPY_FILE])
-def test_rule_43_a_damaged_file_never_gives_a_wrong_position(name: str) -> None:
+def test_a_damaged_file_never_gives_a_wrong_position(name: str) -> None:
     disk, _ = _stored()
     path, right = f"/data/{name}", read_position(disk, "/data")
     intact = disk.contents()[path]

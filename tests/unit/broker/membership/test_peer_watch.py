@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from harness.metadata_cluster import cluster_of
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.membership.peer_watch import LOOK_S, LOOKS_BEFORE_PROBING, PeerWatch
@@ -12,7 +13,8 @@ from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
 
 
-def test_rule_38_probes_begin_with_a_lasting_failure_and_end_when_the_broker_answers() -> None:
+@pytest.mark.rules("38")
+def test_probes_begin_with_a_lasting_failure_and_end_when_the_broker_answers() -> None:
     cluster = cluster_of()
     for broker_id in (1, 2, 3, 4):
         cluster.register(broker_id, port=9_000 + broker_id)

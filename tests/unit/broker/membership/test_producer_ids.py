@@ -38,7 +38,8 @@ def test_a_broker_that_is_registered_again_asks_for_patience(refusal: ErrorCode)
     asyncio.run(main())
 
 
-def test_t25_each_id_of_each_block_is_given_out_once() -> None:
+@pytest.mark.rules("T25")
+def test_each_id_of_each_block_is_given_out_once() -> None:
     async def main() -> None:
         ids = ProducerIds(BrokerId(1), lambda: BrokerEpoch(7), Controllers())
         assert [await ids.next_id() for _ in range(5)] == [1_000, 1_001, 1_002, 1_003, 1_004]

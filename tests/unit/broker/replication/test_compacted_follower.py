@@ -112,7 +112,8 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     assert records(disk.log) == [record for record in before if record.offset < cut]
 
 
-def test_rule_3_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_rest() -> None:
+@pytest.mark.rules("3")
+def test_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_rest() -> None:
     """The chunk that showed the gaps had an uncommitted end, which the newly elected leader does not have."""
     cleaned = CleanedDisk()
     leader, disk = (CleanedDisk(config=replace(COMPACTED, segment_bytes=1 << 20)) for _ in range(2))
@@ -138,8 +139,9 @@ def test_rule_3_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_res
     assert records(disk.log) == [record for record in copied if record.offset < 61]
 
 
+@pytest.mark.rules("3")
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_rule_3_a_follower_that_lacks_the_replacing_records_copies_again_after_an_unclean_election(
+def test_a_follower_that_lacks_the_replacing_records_copies_again_after_an_unclean_election(
     restart: bool,
 ) -> None:
     """A replica that is still copying lacks a record that a newer one replaced. The next leader has lost
@@ -169,7 +171,8 @@ def test_rule_3_a_follower_that_lacks_the_replacing_records_copies_again_after_a
     assert table(disk.log)[b"careful"] == b"acked long ago"
 
 
-def test_rule_3_an_old_leader_with_a_long_tail_of_its_own_does_not_pass_for_one_that_has_the_newer_records() -> None:
+@pytest.mark.rules("3")
+def test_an_old_leader_with_a_long_tail_of_its_own_does_not_pass_for_one_that_has_the_newer_records() -> None:
     """As before, but the old leader had continued alone: its log reaches past the records that it lacks."""
     first, kept, disk = CleanedDisk(), CleanedDisk(), CleanedDisk()
     for log in (first.log, kept.log):
@@ -300,9 +303,10 @@ def leader_of(disk: CleanedDisk, epoch: int) -> Partition:
     return partition
 
 
+@pytest.mark.rules("12")
 @pytest.mark.parametrize("elections", [0, 1], ids=["at once", "after a clean election"])
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_rule_12_a_follower_that_joined_when_all_was_deleted_lacks_what_an_unclean_leader_wrote(
+def test_a_follower_that_joined_when_all_was_deleted_lacks_what_an_unclean_leader_wrote(
     restart: bool, elections: int
 ) -> None:
     disk, first, second, behind = (CleanedDisk() for _ in range(4))
@@ -326,7 +330,8 @@ def test_rule_12_a_follower_that_joined_when_all_was_deleted_lacks_what_an_uncle
     assert records(disk.log) == records(behind.log)
 
 
-def test_rule_2_what_was_never_committed_stays_hidden_behind_deleted_records_also_after_a_kill() -> None:
+@pytest.mark.rules("2")
+def test_what_was_never_committed_stays_hidden_behind_deleted_records_also_after_a_kill() -> None:
     """An old leader's log ends where the new one's begins, so nothing shows that the two had diverged before."""
     disk, second = CleanedDisk(), CleanedDisk()
     for index in range(5):

@@ -127,10 +127,9 @@ def told(form: str, test: Callable[[Story], Awaitable[None]]) -> None:
 every_form = pytest.mark.parametrize("form", ["deleted key", "aborted record", "open transaction"])
 
 
+@pytest.mark.rules("41")
 @every_form
-def test_rule_41_tombstones_and_markers_wait_for_a_replica_that_is_away(
-    form: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_tombstones_and_markers_wait_for_a_replica_that_is_away(form: str, caplog: pytest.LogCaptureFixture) -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await story.broker(3).stop()
@@ -151,7 +150,8 @@ def test_rule_41_tombstones_and_markers_wait_for_a_replica_that_is_away(
     assert "recopy_started" not in caplog.text
 
 
-def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> None:
+@pytest.mark.rules("41")
+def test_tombstones_and_markers_wait_for_a_replica_that_copies_and_does_not_compact() -> None:
     async def test(story: Story) -> None:
         await story.begin()
         partition(story.cluster, 3).log.compaction.uncleanable = "it is switched off"
@@ -165,12 +165,13 @@ def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> N
     told("deleted key", test)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize(
     ("form", "marks"),
     [("deleted key", None), ("aborted record", b"1 0\ncrc32c 00000000\n"), ("open transaction", b"")],
     ids=["deleted key", "aborted record, damaged marks", "open transaction, no marks"],
 )
-def test_rule_41_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes | None) -> None:
+def test_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes | None) -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await story.broker(3).stop()
@@ -195,8 +196,9 @@ def test_rule_41_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes
     told(form, test)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.interpreted
-def test_rule_41_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied() -> None:
+def test_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_emptied() -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await story.end()
@@ -220,8 +222,9 @@ def test_rule_41_an_old_copy_that_counts_as_in_sync_leaves_the_isr_before_it_is_
     told("deleted key", test)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.interpreted
-def test_rule_41_a_new_replica_goes_on_copying_from_the_next_leader(
+def test_a_new_replica_goes_on_copying_from_the_next_leader(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def test(story: Story) -> None:
@@ -268,9 +271,10 @@ def damage(story: Story, number: int, offset: int) -> None:
         log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)
 
 
+@pytest.mark.rules("41")
 @every_form
 @pytest.mark.parametrize("number", [1, 3], ids=["the leader", "a follower"])
-def test_rule_41_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str, number: int) -> None:
+def test_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str, number: int) -> None:
     async def test(story: Story) -> None:
         await with_one_behind(story, number)
         damage(story, number, story.ending_offset)
@@ -280,8 +284,9 @@ def test_rule_41_a_damaged_ending_is_not_replaced_by_the_gap_of_a_peer(form: str
     told(form, test)
 
 
+@pytest.mark.rules("41")
 @every_form
-def test_rule_41_a_repair_does_not_bring_back_what_a_removed_ending_stood_for(form: str) -> None:
+def test_a_repair_does_not_bring_back_what_a_removed_ending_stood_for(form: str) -> None:
     async def test(story: Story) -> None:
         await with_one_behind(story, 2)  # it is asked first
         damage(story, 3, 0)
@@ -292,7 +297,8 @@ def test_rule_41_a_repair_does_not_bring_back_what_a_removed_ending_stood_for(fo
     told(form, test)
 
 
-def test_rule_41_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began() -> None:
+@pytest.mark.rules("41")
+def test_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", None))
     answers = iter([0, 1, 0, 1, 1])  # asked when a compaction begins, and before it removes anything
@@ -306,6 +312,7 @@ def test_rule_41_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it
     assert disk.restarted().log.state.removed_below == 1
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize(
     ("front", "expected"),
     [
@@ -316,5 +323,5 @@ def test_rule_41_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it
         (Front(5, 10, True), False),
     ],
 )
-def test_rule_41_a_front_must_not_need_what_the_rest_has_lost(front: Front, expected: bool) -> None:
+def test_a_front_must_not_need_what_the_rest_has_lost(front: Front, expected: bool) -> None:
     assert may_join(front, removed_below=10) is expected

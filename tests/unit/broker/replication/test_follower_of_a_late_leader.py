@@ -43,7 +43,8 @@ def receive_end_of_epoch_0(partition: Partition) -> None:
     )
 
 
-def test_rule_2_what_was_never_committed_is_not_shown_by_the_next_process_either() -> None:
+@pytest.mark.rules("2")
+def test_what_was_never_committed_is_not_shown_by_the_next_process_either() -> None:
     disk, partition = follower()
     receive_end_of_epoch_0(partition)
     assert (partition.log.log_start_offset, partition.log.log_end_offset) == (LEADERS_START, LEADERS_START)
@@ -52,7 +53,8 @@ def test_rule_2_what_was_never_committed_is_not_shown_by_the_next_process_either
     assert (again.log_start_offset, again.log_end_offset, records(again)) == (LEADERS_START, LEADERS_START, [])
 
 
-def test_rule_2_it_is_hidden_before_it_is_cut_off() -> None:
+@pytest.mark.rules("2")
+def test_what_was_never_committed_is_hidden_before_it_is_cut_off() -> None:
     disk, partition = follower()
     disk.disk.fail_next("truncate", path_end=".log")
     with pytest.raises(KafkaStorageError):

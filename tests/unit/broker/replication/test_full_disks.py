@@ -36,7 +36,8 @@ async def measured(cluster: ReplicaWorld, is_full: bool, brokers: Iterable[int] 
     await cluster.until(lambda: all(each is not None and each.disk.gauge.is_full == is_full for each in managers))
 
 
-def test_rule_27_leadership_rests_while_all_disks_are_full_and_goes_on_when_there_is_space(
+@pytest.mark.rules("27")
+def test_leadership_rests_while_all_disks_are_full_and_goes_on_when_there_is_space(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.WARNING)
@@ -62,7 +63,8 @@ def test_rule_27_leadership_rests_while_all_disks_are_full_and_goes_on_when_ther
     simulated(test)
 
 
-def test_rule_27_a_broker_with_space_takes_over_once() -> None:
+@pytest.mark.rules("27")
+def test_a_broker_with_space_takes_over_once() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, retention_ms="-1")
         leave(cluster, 10 * RESERVE, (3,))
@@ -141,7 +143,8 @@ def test_coordinators_write_into_the_reserve_until_there_is_nothing_left() -> No
     simulated(test)
 
 
-def test_rule_13_a_leadership_that_a_full_disk_holds_up_begins_when_there_is_space() -> None:
+@pytest.mark.rules("13")
+def test_a_leadership_that_a_full_disk_holds_up_begins_when_there_is_space() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, retention_ms="-1")
         assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE

@@ -108,7 +108,8 @@ def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
 # --- the log start -------------------------------------------------------------------------------------------
 
 
-def test_rule_36_a_follower_whose_clock_is_ahead_deletes_nothing() -> None:
+@pytest.mark.rules("36")
+def test_a_follower_whose_clock_is_ahead_deletes_nothing() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
         await write(cluster, 1, 5)
@@ -121,7 +122,8 @@ def test_rule_36_a_follower_whose_clock_is_ahead_deletes_nothing() -> None:
     simulated(test)
 
 
-def test_rule_36_followers_of_an_idle_leader_delete_what_it_has_deleted() -> None:
+@pytest.mark.rules("36")
+def test_followers_of_an_idle_leader_delete_what_it_has_deleted() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, retention_ms="1000")
         await write(cluster, 1, 5)
@@ -134,7 +136,8 @@ def test_rule_36_followers_of_an_idle_leader_delete_what_it_has_deleted() -> Non
     simulated(test)
 
 
-def test_rule_36_retention_that_was_raised_again_convinces_a_late_follower_through_any_leaders() -> None:
+@pytest.mark.rules("36")
+def test_retention_that_was_raised_again_convinces_a_late_follower_through_any_leaders() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, retention_ms="1000", min_insync_replicas="1")
         await write(cluster, 1, 2)
@@ -158,7 +161,8 @@ def test_rule_36_retention_that_was_raised_again_convinces_a_late_follower_throu
     simulated(test)
 
 
-def test_rule_36_what_a_leader_deletes_too_early_is_kept_until_it_is_due() -> None:
+@pytest.mark.rules("36")
+def test_what_a_leader_deletes_too_early_is_kept_until_it_is_due() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
         await write(cluster, 1, 5)
@@ -192,8 +196,9 @@ def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None
     simulated(test)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_a_follower_behind_a_start_that_nothing_explains_waits_for_delete_records() -> None:
+def test_a_follower_behind_a_start_that_nothing_explains_waits_for_delete_records() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1, 2), segment_bytes=SEGMENT_BYTES, min_insync_replicas="1")
         await write(cluster, 1, 1, HALF_SEGMENT)
@@ -211,8 +216,9 @@ def test_rule_36_a_follower_behind_a_start_that_nothing_explains_waits_for_delet
     simulated(test)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_a_follower_takes_over_from_a_leader_that_has_lost_its_first_records_and_gives_them_back() -> None:
+def test_a_follower_takes_over_from_a_leader_that_has_lost_its_first_records_and_gives_them_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, segment_bytes=SEGMENT_BYTES)
         await write(cluster, 1, 3, HALF_SEGMENT)
@@ -236,7 +242,8 @@ def test_rule_36_a_follower_takes_over_from_a_leader_that_has_lost_its_first_rec
 # --- the log end ---------------------------------------------------------------------------------------------
 
 
-def test_rule_36_after_an_unclean_election_the_records_are_set_aside(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.rules("36")
+def test_after_an_unclean_election_the_records_are_set_aside(caplog: pytest.LogCaptureFixture) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await unclean_election(cluster)
         await in_sync(cluster, 2)
@@ -253,8 +260,9 @@ def test_rule_36_after_an_unclean_election_the_records_are_set_aside(caplog: pyt
     assert "committed_records_set_aside partition=t-0 from=2 to=5" in caplog.messages
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so() -> None:
+def test_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await unclean_election(cluster, lambda: leave(cluster, RESERVE + 100, [1]))
         await asyncio.sleep(10)
@@ -267,7 +275,8 @@ def test_rule_36_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so()
     simulated(test)
 
 
-def test_rule_36_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_aside() -> None:
+@pytest.mark.rules("36")
+def test_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_aside() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await unclean_election(cluster, lambda: cluster.cut(1, 3, break_streams=True))
         await cluster.until(lambda: replica(cluster, 1))
@@ -279,8 +288,9 @@ def test_rule_36_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_as
     simulated(test)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_leads() -> None:
+def test_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_leads() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
         await write(cluster, 1, 5)
@@ -297,7 +307,8 @@ def test_rule_36_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_t
     simulated(test)
 
 
-def test_rule_36_a_replica_that_missed_the_comparison_asks_before_it_truncates_and_keeps_a_copy() -> None:
+@pytest.mark.rules("36")
+def test_a_replica_that_missed_the_comparison_asks_before_it_truncates_and_keeps_a_copy() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, min_insync_replicas="3")
         await write(cluster, 1, 2)
@@ -352,7 +363,8 @@ async def restart_with_another_topic_id(cluster: ReplicaWorld, number: int) -> N
     await broker(cluster, number).start()
 
 
-def test_rule_36_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_replica_leads() -> None:
+@pytest.mark.rules("36")
+def test_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_replica_leads() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
         await write(cluster, 1, 5)
@@ -371,9 +383,10 @@ def test_rule_36_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_rep
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
-def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replicas: tuple[int, ...]) -> None:
+def test_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replicas: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=replicas)
         await write(cluster, 1, 5)
@@ -394,8 +407,9 @@ def test_rule_40_a_replica_whose_folder_was_renamed_waits_until_another_one_lead
     simulated(test)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_the_only_replica_waits_if_its_topic_id_does_not_fit() -> None:
+def test_the_only_replica_waits_if_its_topic_id_does_not_fit() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1,))
         await write(cluster, 1, 5)

@@ -43,7 +43,8 @@ def new_leader(cluster: ReplicaWorld) -> int:
     return 2 if led(cluster, 2) else 3
 
 
-def test_rule_15_a_deposed_leader_does_not_have_a_reader_begin_again() -> None:
+@pytest.mark.rules("15")
+def test_a_deposed_leader_does_not_have_a_reader_begin_again() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await deposed(cluster)
         await produce(cluster, new_leader(cluster), b"b", b"c")
@@ -56,7 +57,8 @@ def test_rule_15_a_deposed_leader_does_not_have_a_reader_begin_again() -> None:
     simulated(test)
 
 
-def test_rule_15_a_deposed_leader_does_not_say_that_the_epoch_of_its_successor_never_was() -> None:
+@pytest.mark.rules("15")
+def test_a_deposed_leader_does_not_say_that_the_epoch_of_its_successor_never_was() -> None:
     """librdkafka forgets the epoch of a leader that the old one does not list, and resets after such a response."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -74,7 +76,8 @@ def test_rule_15_a_deposed_leader_does_not_say_that_the_epoch_of_its_successor_n
     simulated(test)
 
 
-def test_rule_15_a_deposed_leader_does_not_tell_a_producer_that_its_acked_batches_are_missing() -> None:
+@pytest.mark.rules("15")
+def test_a_deposed_leader_does_not_tell_a_producer_that_its_acked_batches_are_missing() -> None:
     """librdkafka returns to an old leader if that does not list the new one, and stops for good after such an error."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -193,8 +196,9 @@ def test_waiters_are_notified_when_the_leadership_ends() -> None:
     simulated(test)
 
 
+@pytest.mark.rules("4")
 @pytest.mark.interpreted
-def test_rule_4_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata_depose() -> None:
+def test_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata_depose() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")

@@ -35,7 +35,8 @@ def faults(cluster: ReplicaWorld, number: int) -> list[tuple[int, int, int]]:
     return [(each.kind, each.first_offset, each.end_offset) for each in problems.current()]
 
 
-def test_rule_40_the_only_replica_says_that_it_has_lost_records() -> None:
+@pytest.mark.rules("40")
+def test_the_only_replica_says_that_it_has_lost_records() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,))
         await restart_without_the_last_two_of_five(cluster, 1)
@@ -53,7 +54,8 @@ def test_rule_40_the_only_replica_says_that_it_has_lost_records() -> None:
     simulated(test)
 
 
-def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
+@pytest.mark.rules("40")
+def test_a_follower_misses_records_until_it_has_copied_them() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await restart_without_the_last_two_of_five(cluster, 2)
@@ -64,10 +66,11 @@ def test_rule_40_a_follower_misses_records_until_it_has_copied_them() -> None:
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("restarts", [0, 1])
 @pytest.mark.parametrize("tail", [3, 1, 0], ids=["by a tail that was never committed", "in part", "by new records"])
-def test_rule_40_lost_records_are_reported_although_their_offsets_are_taken(tail: int, restarts: int) -> None:
+def test_lost_records_are_reported_although_their_offsets_are_taken(tail: int, restarts: int) -> None:
     """Broker 1 was away while the others committed offsets 1 and 2, and then both lose these."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -129,9 +132,10 @@ def reports_a_loss(cluster: ReplicaWorld) -> bool:
     return any(kind == ProblemKind.RECORDS_LOST for number in (1, 2, 3) for kind, _, _ in faults(cluster, number))
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("hit", [(1, 2, 3), (1, 2)])
-def test_rule_40_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
+def test_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         assert not (await produce(cluster, 1)).error
@@ -142,9 +146,10 @@ def test_rule_40_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
-def test_rule_40_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[int, ...], is_lost: bool) -> None:
+def test_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         assert not (await produce(cluster, 1)).error
@@ -154,8 +159,9 @@ def test_rule_40_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[in
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("are_zeroed", [False, True])
-def test_rule_40_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(are_zeroed: bool) -> None:
+def test_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(are_zeroed: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2), **{"min.insync.replicas": "1"})
         assert not (await produce(cluster, 1)).error
@@ -168,9 +174,10 @@ def test_rule_40_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(a
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
-def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
+def test_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for _ in range(2):
@@ -185,9 +192,10 @@ def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, .
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
-def test_rule_40_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ...]) -> None:
+def test_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2))
         for _ in range(2):
@@ -221,11 +229,12 @@ def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") ->
             disk.overwrite(path, None)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("within", ["/", "/t-0/"])  # the checkpoints of the data folder are lost too, or not
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])
-def test_rule_40_segments_of_another_partition_give_way_to_an_intact_replica(
+def test_segments_of_another_partition_give_way_to_an_intact_replica(
     starts: tuple[int, ...], count: int, within: str
 ) -> None:
     """Only their folder's name says whose they are, and here it is wrong. They are shorter, as long, or longer."""
@@ -257,8 +266,9 @@ def test_rule_40_segments_of_another_partition_give_way_to_an_intact_replica(
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("source", ["t", "other"])
-def test_rule_40_a_transaction_marker_does_not_show_whose_segments_they_are(source: str) -> None:
+def test_a_transaction_marker_does_not_show_whose_segments_they_are(source: str) -> None:
     """A transaction writes the same marker to all of its partitions."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -288,7 +298,8 @@ def test_rule_40_a_transaction_marker_does_not_show_whose_segments_they_are(sour
     simulated(test)
 
 
-def test_rule_40_segments_alone_do_not_bring_deleted_records_back() -> None:
+@pytest.mark.rules("40")
+def test_segments_alone_do_not_bring_deleted_records_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2))
         for _ in range(3):
@@ -307,7 +318,8 @@ def test_rule_40_segments_alone_do_not_bring_deleted_records_back() -> None:
     simulated(test)
 
 
-def test_rule_40_segments_alone_repair_the_replica_that_they_give_way_to() -> None:
+@pytest.mark.rules("40")
+def test_segments_alone_repair_the_replica_that_they_give_way_to() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2))
         for value in (b"first", b"second", b"third"):

@@ -115,9 +115,8 @@ def test_others_run_while_a_batch_is_searched(tmp_path: Path) -> None:
     run(tmp_path, test, batch(MANY, FIRST_MS))
 
 
-def test_rule_11_what_has_changed_while_a_batch_was_searched_counts(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.rules("11")
+def test_what_has_changed_while_a_batch_was_searched_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another broker leads by then, or the records are gone."""
     entered, go_on, records_of = threading.Event(), threading.Event(), batch_search.records_of
 

@@ -75,7 +75,8 @@ async def find_the_isr(cluster: ReplicaWorld) -> None:
     await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
 
 
-def test_rule_17_what_overtakes_a_batch_refused_for_a_small_isr_is_refused_likewise() -> None:
+@pytest.mark.rules("17")
+def test_what_overtakes_a_batch_refused_for_a_small_isr_is_refused_likewise() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         await lose_the_isr(cluster)
@@ -92,7 +93,8 @@ def test_rule_17_what_overtakes_a_batch_refused_for_a_small_isr_is_refused_likew
     simulated(test)
 
 
-def test_rule_17_nothing_is_taken_of_a_new_producer_before_its_first_batch_that_was_refused() -> None:
+@pytest.mark.rules("17")
+def test_nothing_is_taken_of_a_new_producer_before_its_first_batch_that_was_refused() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await lose_the_isr(cluster)
         assert (await produce(cluster, 1, 0)).error is ErrorCode.NOT_ENOUGH_REPLICAS
@@ -103,7 +105,8 @@ def test_rule_17_nothing_is_taken_of_a_new_producer_before_its_first_batch_that_
     simulated(test)
 
 
-def test_rule_17_what_overtakes_a_batch_that_came_before_the_leadership_is_refused_likewise() -> None:
+@pytest.mark.rules("17")
+def test_what_overtakes_a_batch_that_came_before_the_leadership_is_refused_likewise() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         await cluster.brokers[1].kill()  # type: ignore[index]
@@ -115,7 +118,8 @@ def test_rule_17_what_overtakes_a_batch_that_came_before_the_leadership_is_refus
     simulated(test)
 
 
-def test_rule_17_a_batch_that_another_leader_took_meanwhile_is_not_waited_for() -> None:
+@pytest.mark.rules("17")
+def test_a_batch_that_another_leader_took_meanwhile_is_not_waited_for() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 2, 0)).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert (await produce(cluster, 1, 0)).base_offset == 0
@@ -126,7 +130,8 @@ def test_rule_17_a_batch_that_another_leader_took_meanwhile_is_not_waited_for() 
     simulated(test)
 
 
-def test_rule_17_a_batch_that_its_producer_gave_up_is_not_waited_for() -> None:
+@pytest.mark.rules("17")
+def test_a_batch_that_its_producer_gave_up_is_not_waited_for() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         await lose_the_isr(cluster)
@@ -140,7 +145,8 @@ def test_rule_17_a_batch_that_its_producer_gave_up_is_not_waited_for() -> None:
     simulated(test)
 
 
-def test_rule_17_a_new_producer_epoch_waits_for_nothing_of_the_one_before() -> None:
+@pytest.mark.rules("17")
+def test_a_new_producer_epoch_waits_for_nothing_of_the_one_before() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await lose_the_isr(cluster)
         assert (await produce(cluster, 1, 3)).error is ErrorCode.NOT_ENOUGH_REPLICAS
@@ -150,7 +156,8 @@ def test_rule_17_a_new_producer_epoch_waits_for_nothing_of_the_one_before() -> N
     simulated(test)
 
 
-def test_rule_17_a_later_leader_has_a_batch_that_comes_too_early_come_again() -> None:
+@pytest.mark.rules("17")
+def test_a_later_leader_has_a_batch_that_comes_too_early_come_again() -> None:
     """librdkafka continues with the next leader while the last one still owes it answers."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -167,7 +174,8 @@ def test_rule_17_a_later_leader_has_a_batch_that_comes_too_early_come_again() ->
     simulated(test)
 
 
-def test_rule_17_the_first_batch_to_be_retried_gets_the_error_for_a_gap() -> None:
+@pytest.mark.rules("17")
+def test_the_first_batch_to_be_retried_gets_the_error_for_a_gap() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         await cluster.brokers[1].kill()  # type: ignore[index]
@@ -180,7 +188,8 @@ def test_rule_17_the_first_batch_to_be_retried_gets_the_error_for_a_gap() -> Non
     simulated(test)
 
 
-def test_rule_17_a_first_leader_says_at_once_that_something_is_missing() -> None:
+@pytest.mark.rules("17")
+def test_a_first_leader_says_at_once_that_something_is_missing() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         assert (await produce(cluster, 1, 2)).error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
@@ -256,7 +265,8 @@ def test_a_batch_that_went_into_an_earlier_topic_of_the_name_costs_one_retry(ref
     simulated(test)
 
 
-def test_rule_17_nothing_overtakes_a_batch_that_was_refused_before_its_topic_was_created() -> None:
+@pytest.mark.rules("17")
+def test_nothing_overtakes_a_batch_that_was_refused_before_its_topic_was_created() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await delete_the_topic(cluster)
         assert (await produce(cluster, 1, 5)).error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -268,8 +278,9 @@ def test_rule_17_nothing_overtakes_a_batch_that_was_refused_before_its_topic_was
     simulated(test)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.slow
-def test_rule_17_a_producer_that_gave_up_in_an_earlier_topic_of_the_name_leaves_no_gap_in_the_next() -> None:
+def test_a_producer_that_gave_up_in_an_earlier_topic_of_the_name_leaves_no_gap_in_the_next() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: leads(cluster, 2))

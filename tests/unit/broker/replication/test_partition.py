@@ -15,7 +15,8 @@ from klamm.proto.identifiers import Offset
 from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
-def test_rule_27_a_log_that_begins_within_a_batch_is_intact_though_that_could_not_be_written() -> None:
+@pytest.mark.rules("27")
+def test_a_log_that_begins_within_a_batch_is_intact_though_that_could_not_be_written() -> None:
     """After DeleteRecords a leader's log begins at 55, in its batch of 50 to 59."""
     disk = CleanedDisk()
     partition = follower_of(disk, 1)
@@ -57,7 +58,8 @@ def test_a_log_that_could_not_begin_again_for_its_first_batch_is_emptied_when_it
     assert [record.offset for record in records(disk.log)] == [55, 56, 57, 58, 59]
 
 
-def test_rule_39_a_damaged_log_is_kept_with_and_without_a_leader() -> None:
+@pytest.mark.rules("39")
+def test_a_damaged_log_is_kept_with_and_without_a_leader() -> None:
     """It may be the best remaining copy, if the operator asks for an unclean election."""
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"))
@@ -83,7 +85,8 @@ def test_a_log_that_failed_half_emptied_is_as_good_as_new_also_without_a_leader(
     assert disk.log.failure is None
 
 
-def test_rule_39_a_member_of_the_isr_whose_log_is_damaged_stays_and_takes_what_comes_next() -> None:
+@pytest.mark.rules("39")
+def test_a_member_of_the_isr_whose_log_is_damaged_stays_and_takes_what_comes_next() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"))
     partition = follower_of(disk, 1)

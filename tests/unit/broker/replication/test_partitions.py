@@ -31,7 +31,8 @@ from unit.broker.replication.test_replica_manager import (
 )
 
 
-def test_rule_24_a_replica_that_is_newer_than_the_image_is_no_stray() -> None:
+@pytest.mark.rules("24")
+def test_a_replica_that_is_newer_than_the_image_is_no_stray() -> None:
     """While a starting broker looks for strays, it may already have replicas from newer metadata."""
 
     async def test(cluster: ReplicaWorld) -> None:

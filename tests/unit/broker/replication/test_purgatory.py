@@ -90,7 +90,8 @@ def test_a_duplicate_waits_for_its_own_lower_offset() -> None:
     assert len(done.produces) == 2
 
 
-def test_rule_16_what_times_out_is_unknown_and_what_was_decided_stays() -> None:
+@pytest.mark.rules("16")
+def test_what_times_out_is_unknown_and_what_was_decided_stays() -> None:
     done, queue = Done(), ProduceQueue()
     waiting = WaitingProduce(2, done.produce)
     queue.add(Offset(5), waiting, 0)

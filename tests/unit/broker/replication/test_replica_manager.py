@@ -147,7 +147,8 @@ def test_acks_all_means_on_every_replica() -> None:
     simulated(test)
 
 
-def test_rule_15_a_stale_epoch_a_deleted_topic_or_a_follower_appends_nothing() -> None:
+@pytest.mark.rules("15")
+def test_a_stale_epoch_a_deleted_topic_or_a_follower_appends_nothing() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         other_id = TopicId(int=1)
@@ -165,7 +166,8 @@ def test_rule_15_a_stale_epoch_a_deleted_topic_or_a_follower_appends_nothing() -
     simulated(test)
 
 
-def test_rule_15_a_topic_made_again_under_its_name_is_another() -> None:
+@pytest.mark.rules("15")
+def test_a_topic_made_again_under_its_name_is_another() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1)
@@ -183,7 +185,8 @@ def test_rule_15_a_topic_made_again_under_its_name_is_another() -> None:
     simulated(test)
 
 
-def test_rule_17_the_first_leader_of_a_topic_made_again_takes_its_producers_at_any_sequence() -> None:
+@pytest.mark.rules("17")
+def test_the_first_leader_of_a_topic_made_again_takes_its_producers_at_any_sequence() -> None:
     """Its leader epoch is not 0, but there was no leader before it that could have lost batches."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -198,7 +201,8 @@ def test_rule_17_the_first_leader_of_a_topic_made_again_takes_its_producers_at_a
     simulated(test)
 
 
-def test_rule_16_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
+@pytest.mark.rules("16")
+def test_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         cut_off(cluster, 1, 2, 3)
@@ -215,7 +219,8 @@ def test_rule_16_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
     simulated(test)
 
 
-def test_rule_16_an_isr_that_shrinks_below_the_minimum_leaves_the_outcome_unknown() -> None:
+@pytest.mark.rules("16")
+def test_an_isr_that_shrinks_below_the_minimum_leaves_the_outcome_unknown() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         cut_off(cluster, 1, 2, 3)
@@ -233,7 +238,8 @@ def test_rule_16_an_isr_that_shrinks_below_the_minimum_leaves_the_outcome_unknow
     simulated(test)
 
 
-def test_rule_17_a_duplicate_gets_its_first_offset_and_a_gap_an_error() -> None:
+@pytest.mark.rules("17")
+def test_a_duplicate_gets_its_first_offset_and_a_gap_an_error() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for sequence in range(3):
@@ -252,7 +258,8 @@ def test_rule_17_a_duplicate_gets_its_first_offset_and_a_gap_an_error() -> None:
     simulated(test)
 
 
-def test_rule_17_a_new_leader_knows_the_last_five_batches_of_its_predecessor() -> None:
+@pytest.mark.rules("17")
+def test_a_new_leader_knows_the_last_five_batches_of_its_predecessor() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for sequence in range(7):
@@ -274,7 +281,8 @@ def test_rule_17_a_new_leader_knows_the_last_five_batches_of_its_predecessor() -
     simulated(test)
 
 
-def test_rule_17_a_new_leader_does_not_take_what_comes_behind_batches_that_it_never_got() -> None:
+@pytest.mark.rules("17")
+def test_a_new_leader_does_not_take_what_comes_behind_batches_that_it_never_got() -> None:
     """librdkafka sends to the new leader while the old one owes it answers, and a later ack would count
     for those too."""
 
@@ -295,7 +303,8 @@ def test_rule_17_a_new_leader_does_not_take_what_comes_behind_batches_that_it_ne
     simulated(test)
 
 
-def test_rule_2_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
+@pytest.mark.rules("2")
+def test_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
     # A deposed leader continues to write, and nobody copies that. The next leader has the same offsets in another
     # epoch.
     async def test(cluster: ReplicaWorld) -> None:
@@ -327,7 +336,8 @@ def test_rule_2_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
     simulated(test)
 
 
-def test_rule_10_a_leader_without_a_controller_stops_acking() -> None:
+@pytest.mark.rules("10")
+def test_a_leader_without_a_controller_stops_acking() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         cut_off(cluster, 1, 0, 3)
@@ -385,7 +395,8 @@ def test_bad_batches_are_refused_one_by_one() -> None:
     simulated(test)
 
 
-def test_rule_28_a_jump_of_the_clock_changes_no_offset_and_no_ack() -> None:
+@pytest.mark.rules("28")
+def test_a_jump_of_the_clock_changes_no_offset_and_no_ack() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, message_timestamp_type="LogAppendTime")
         first = await produce(cluster, 1)
@@ -405,7 +416,8 @@ def test_rule_28_a_jump_of_the_clock_changes_no_offset_and_no_ack() -> None:
 # --- fetch ---------------------------------------------------------------------------------------------------
 
 
-def test_rule_4_a_reader_sees_nothing_that_is_not_committed() -> None:
+@pytest.mark.rules("4")
+def test_a_reader_sees_nothing_that_is_not_committed() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -584,7 +596,8 @@ def test_list_offsets() -> None:
     simulated(test)
 
 
-def test_rule_13_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
+@pytest.mark.rules("13")
+def test_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -632,8 +645,9 @@ def test_flush_messages_has_a_record_on_the_disks_before_it_is_acked(replicas: t
     simulated(test)
 
 
+@pytest.mark.rules("47")
 @pytest.mark.usefixtures("slow_disks")
-def test_rule_47_with_flush_messages_a_record_cannot_be_read_before_it_is_on_the_leaders_disk() -> None:
+def test_with_flush_messages_a_record_cannot_be_read_before_it_is_on_the_leaders_disk() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,), flush_messages="1")
         sent, leader = asyncio.ensure_future(produce(cluster, 1, b"a", acks=1)), partition(cluster, 1)
@@ -645,7 +659,8 @@ def test_rule_47_with_flush_messages_a_record_cannot_be_read_before_it_is_on_the
     simulated(test)
 
 
-def test_rule_47_earlier_records_are_flushed_as_soon_as_flush_messages_is_set() -> None:
+@pytest.mark.rules("47")
+def test_earlier_records_are_flushed_as_soon_as_flush_messages_is_set() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE
@@ -678,9 +693,10 @@ def test_a_record_that_could_not_be_flushed_as_flush_messages_asks_is_not_acked(
     simulated(test)
 
 
+@pytest.mark.rules("27")
 @pytest.mark.usefixtures("slow_disks")
 @pytest.mark.parametrize("acks", [1, -1])
-def test_rule_27_a_sync_that_failed_is_not_made_good_by_the_next(acks: int) -> None:
+def test_a_sync_that_failed_is_not_made_good_by_the_next(acks: int) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         cluster.create_topic("t", [[1], [1]], flush_messages="1")
         found = manager(cluster, 1)
@@ -754,7 +770,8 @@ def test_a_follower_that_flushes_first_goes_on_where_its_leader_and_epoch_are_ot
 # --- replicas that come and go -------------------------------------------------------------------------------
 
 
-def test_rule_6_a_minimum_raised_by_a_reassignment_holds_for_the_smaller_isr_that_comes_with_it() -> None:
+@pytest.mark.rules("6")
+def test_a_minimum_raised_by_a_reassignment_holds_for_the_smaller_isr_that_comes_with_it() -> None:
     """A replica that was added may be elected: the controllers count it as holding all committed records."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -776,7 +793,8 @@ def test_rule_6_a_minimum_raised_by_a_reassignment_holds_for_the_smaller_isr_tha
     simulated(test)
 
 
-def test_rule_8_a_follower_that_was_at_the_log_end_does_not_join_without_a_fetch() -> None:
+@pytest.mark.rules("8")
+def test_a_follower_that_was_at_the_log_end_does_not_join_without_a_fetch() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -822,7 +840,8 @@ def test_a_leader_under_min_isr_keeps_a_bounded_account_of_what_is_not_committed
 # --- failing disks -------------------------------------------------------------------------------------------
 
 
-def test_rule_4_a_replica_that_could_not_finish_starting_over_has_its_high_watermark_in_its_log() -> None:
+@pytest.mark.rules("4")
+def test_a_replica_that_could_not_finish_starting_over_has_its_high_watermark_in_its_log() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -869,7 +888,8 @@ def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(o
     simulated(test)
 
 
-def test_rule_13_a_new_epoch_is_written_down_also_right_after_nobody_else_could_lead() -> None:
+@pytest.mark.rules("13")
+def test_a_new_epoch_is_written_down_also_right_after_nobody_else_could_lead() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,))
         disk = cluster.brokers[1].disk  # type: ignore[index]
@@ -888,7 +908,8 @@ def test_rule_13_a_new_epoch_is_written_down_also_right_after_nobody_else_could_
     simulated(test)
 
 
-def test_rule_27_a_full_disk_takes_the_leadership_away_and_acks_nothing() -> None:
+@pytest.mark.rules("27")
+def test_a_full_disk_takes_the_leadership_away_and_acks_nothing() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -903,7 +924,8 @@ def test_rule_27_a_full_disk_takes_the_leadership_away_and_acks_nothing() -> Non
     simulated(test)
 
 
-def test_rule_27_with_nobody_else_the_leader_goes_on() -> None:
+@pytest.mark.rules("27")
+def test_with_nobody_else_the_leader_goes_on() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,))
         cluster.brokers[1].disk.fail_next("pwrite", 28, path_end=".log")  # type: ignore[index]
@@ -916,7 +938,8 @@ def test_rule_27_with_nobody_else_the_leader_goes_on() -> None:
     simulated(test)
 
 
-def test_rule_13_with_nobody_else_a_leader_begins_once_its_epoch_is_written_down() -> None:
+@pytest.mark.rules("13")
+def test_with_nobody_else_a_leader_begins_once_its_epoch_is_written_down() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2), min_insync_replicas="1")
         disk = cluster.brokers[2].disk  # type: ignore[index]
@@ -945,8 +968,9 @@ def test_a_follower_whose_disk_fails_leaves_the_isr_at_once() -> None:
     simulated(test)
 
 
+@pytest.mark.rules("27")
 @pytest.mark.parametrize("number", [1, 3])
-def test_rule_27_a_failed_flush_counts_as_a_failed_append_though_nobody_writes(number: int) -> None:
+def test_a_failed_flush_counts_as_a_failed_append_though_nobody_writes(number: int) -> None:
     """Records that the kernel could not write may be lost. So this replica must neither lead nor count for commits
     until its log has been recovered."""
 
@@ -1037,8 +1061,9 @@ def test_a_corrupt_segment_is_never_served_and_is_repaired(bit: int) -> None:
     simulated(test)
 
 
+@pytest.mark.rules("19")
 @pytest.mark.slow
-def test_rule_19_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
+def test_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # It is fenced, and so loses its leadership, while its log is damaged. It stays eligible (KIP-966).
@@ -1112,7 +1137,8 @@ def test_a_broken_partition_does_not_hold_up_its_neighbour() -> None:
 # --- metadata ------------------------------------------------------------------------------------------------
 
 
-def test_rule_24_a_log_of_an_unknown_topic_is_set_aside_and_kept() -> None:
+@pytest.mark.rules("24")
+def test_a_log_of_an_unknown_topic_is_set_aside_and_kept() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
@@ -1131,7 +1157,8 @@ def test_rule_24_a_log_of_an_unknown_topic_is_set_aside_and_kept() -> None:
     simulated(test)
 
 
-def test_rule_11_a_follower_of_an_older_registration_is_turned_away() -> None:
+@pytest.mark.rules("11")
+def test_a_follower_of_an_older_registration_is_turned_away() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         third = cluster.brokers[3]  # type: ignore[index]
@@ -1147,7 +1174,8 @@ def test_rule_11_a_follower_of_an_older_registration_is_turned_away() -> None:
     simulated(test)
 
 
-def test_rule_17_a_duplicate_is_one_also_where_the_topic_would_no_longer_take_it() -> None:
+@pytest.mark.rules("17")
+def test_a_duplicate_is_one_also_where_the_topic_would_no_longer_take_it() -> None:
     """If a retry got MESSAGE_TOO_LARGE, the client would split the batch and write it a second time."""
 
     async def test(cluster: ReplicaWorld) -> None:
@@ -1164,7 +1192,8 @@ def test_rule_17_a_duplicate_is_one_also_where_the_topic_would_no_longer_take_it
     simulated(test)
 
 
-def test_rule_17_a_control_batch_of_a_client_is_refused_also_where_it_looks_like_a_duplicate() -> None:
+@pytest.mark.rules("17")
+def test_a_control_batch_of_a_client_is_refused_also_where_it_looks_like_a_duplicate() -> None:
     """The log does not check control batches for duplicates. If one counted as a duplicate, it was
     appended unchecked."""
 

@@ -45,10 +45,11 @@ async def put_back(story: Story, number: int, copy: str, keys: int = 4, *, stops
             broker.disk.overwrite(path, data)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize(
     ("copy", "keys"), [("segments", 4), ("folder", 4), ("folder", 12), ("stopped folder", 4), ("compacted folder", 4)]
 )
-def test_rule_41_a_log_with_old_files_over_it_is_copied_again(copy: str, keys: int) -> None:
+def test_a_log_with_old_files_over_it_is_copied_again(copy: str, keys: int) -> None:
     async def test(story: Story) -> None:
         await story.begin()
         await put_back(story, 3, copy, keys)
@@ -61,7 +62,8 @@ def test_rule_41_a_log_with_old_files_over_it_is_copied_again(copy: str, keys: i
     told("deleted key", test)
 
 
-def test_rule_41_a_single_replica_keeps_old_files_that_were_put_back() -> None:
+@pytest.mark.rules("41")
+def test_a_single_replica_keeps_old_files_that_were_put_back() -> None:
     async def test(story: Story) -> None:
         await story.begin((1,))
         await put_back(story, 1, "compacted folder")
@@ -87,8 +89,9 @@ def damage(files: dict[str, bytes], segments: list[str], index: int, kind: str) 
     return {each: None for each in files if each.startswith(stem) and not each.endswith(left)}
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("kind", ["no file left", "some files left", "no index or summary", "another segment"])
-def test_rule_39_compacted_logs_that_have_lost_different_segments_repair_each_other(kind: str) -> None:
+def test_compacted_logs_that_have_lost_different_segments_repair_each_other(kind: str) -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await topic(cluster, replicas=(1, 2), **SETTINGS)
@@ -131,8 +134,9 @@ async def with_rot_on_the_leader(story: Story, copy: str) -> list[bytes]:
     return keys
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("copy", ["segments", "folder", "compacted folder"])
-def test_rule_39_a_leader_reads_its_log_before_a_follower_gives_up_the_only_other_copy(copy: str) -> None:
+def test_a_leader_reads_its_log_before_a_follower_gives_up_the_only_other_copy(copy: str) -> None:
     async def test(story: Story) -> None:
         keys = await with_rot_on_the_leader(story, copy)
         await story.broker(2).start()
@@ -145,7 +149,8 @@ def test_rule_39_a_leader_reads_its_log_before_a_follower_gives_up_the_only_othe
     told("deleted key", test)
 
 
-def test_rule_41_a_copy_that_may_bring_keys_back_is_named_and_taken_only_on_the_operators_word() -> None:
+@pytest.mark.rules("41")
+def test_a_copy_that_may_bring_keys_back_is_named_and_taken_only_on_the_operators_word() -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await story.begin((1, 2))
@@ -160,7 +165,8 @@ def test_rule_41_a_copy_that_may_bring_keys_back_is_named_and_taken_only_on_the_
     told("deleted key", test)
 
 
-def test_rule_39_a_leader_does_not_wait_to_hand_over_to_a_replica_that_is_not_in_sync() -> None:
+@pytest.mark.rules("39")
+def test_a_leader_does_not_wait_to_hand_over_to_a_replica_that_is_not_in_sync() -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await story.begin((1, 2))
@@ -181,8 +187,9 @@ def test_rule_39_a_leader_does_not_wait_to_hand_over_to_a_replica_that_is_not_in
     told("deleted key", test)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("copy", ["segments", "folder", "compacted folder"])
-def test_rule_41_old_files_under_the_longest_log_lead_only_until_another_replica_has_its_end(copy: str) -> None:
+def test_old_files_under_the_longest_log_lead_only_until_another_replica_has_its_end(copy: str) -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await story.begin(**{"min.insync.replicas": "1"})
@@ -199,7 +206,8 @@ def test_rule_41_old_files_under_the_longest_log_lead_only_until_another_replica
     told("deleted key", test)
 
 
-def test_rule_41_old_files_under_every_log_stay() -> None:
+@pytest.mark.rules("41")
+def test_old_files_under_every_log_stay() -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await story.begin((1, 2))
@@ -219,7 +227,8 @@ def test_rule_41_old_files_under_every_log_stay() -> None:
     told("deleted key", test)
 
 
-def test_rule_41_a_full_copy_of_a_log_with_old_files_does_not_take_over() -> None:
+@pytest.mark.rules("41")
+def test_a_full_copy_of_a_log_with_old_files_does_not_take_over() -> None:
     async def test(story: Story) -> None:
         cluster = story.cluster
         await story.begin(**{"min.insync.replicas": "1"})

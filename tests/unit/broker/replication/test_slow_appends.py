@@ -65,7 +65,8 @@ class Codec:
         return produced_records_of(batch, header, size_bytes_max)
 
 
-def test_rule_17_what_comes_while_the_broker_stops_is_refused_and_not_appended_later(
+@pytest.mark.rules("17")
+def test_what_comes_while_the_broker_stops_is_refused_and_not_appended_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The batch waits for the codec, which works for another partition. Batches that arrive during the stop must not be
@@ -101,7 +102,8 @@ def test_rule_17_what_comes_while_the_broker_stops_is_refused_and_not_appended_l
     asyncio.run(main())
 
 
-def test_rule_17_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_was_refused(
+@pytest.mark.rules("17")
+def test_once_a_stop_has_begun_nothing_is_appended_at_once_behind_what_was_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A client may take the ack of a producer's second batch for one of the first, which was never written."""

@@ -92,6 +92,7 @@ def run(test: Callable[[Served], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.buffers("grpc_arriving")
 @pytest.mark.parametrize("path", [ECHO, STREAM])
 def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -> None:
     async def test(served: Served) -> None:
@@ -187,6 +188,7 @@ def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
     run(test)
 
 
+@pytest.mark.buffers("grpc_requests")
 def test_a_user_whose_waiting_requests_use_up_its_share_is_refused_further_large_ones() -> None:
     async def test(served: Served) -> None:
         served.memory.requests.limit = 50_000
@@ -215,6 +217,7 @@ def test_an_idle_produce_stream_keeps_no_request() -> None:
     run(test)
 
 
+@pytest.mark.buffers("responses")
 def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -> None:
     async def test(served: Served) -> None:
         served.memory.responses.limit = 1_000_000

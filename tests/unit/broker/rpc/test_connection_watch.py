@@ -151,6 +151,7 @@ def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None
     run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test)
 
 
+@pytest.mark.buffers("grpc_connections")
 def test_one_address_cannot_keep_all_connections() -> None:
     async def test(watched: Watched) -> None:
         watched.watch.places.limit = 20

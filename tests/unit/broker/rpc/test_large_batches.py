@@ -123,6 +123,7 @@ def test_few_batches_are_joined_at_a_time_and_silent_clients_lose_their_turn() -
     run_virtual(main)
 
 
+@pytest.mark.buffers("batches in pieces")
 def test_one_user_cannot_take_all_turns_to_join_a_batch() -> None:
     async def main(_: VirtualLoop) -> None:
         batches = LargeBatches()
@@ -134,6 +135,7 @@ def test_one_user_cannot_take_all_turns_to_join_a_batch() -> None:
     run_virtual(main)
 
 
+@pytest.mark.buffers("large_responses")
 def test_the_large_responses_of_one_user_leave_room_for_another() -> None:
     large = LargeResponses(FakeClock())
     while large.free_for("ann") >= 2 * len(LARGE):

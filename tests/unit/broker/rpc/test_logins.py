@@ -392,6 +392,7 @@ class UnauthenticatedCall:
         raise PermissionError(status.name)
 
 
+@pytest.mark.buffers("gRPC logins")
 def test_one_address_cannot_keep_others_from_logging_in() -> None:
     async def main(_: VirtualLoop) -> None:
         security = ListenerSecurity(sasl=SaslConfig(MECHANISMS, failure_delay_ms=5_000))
@@ -459,6 +460,7 @@ def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch
     run(tmp_path, ListenerSecurity(), test)
 
 
+@pytest.mark.buffers("grpc_calls")
 def test_a_user_has_only_so_many_calls_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each takes memory, even if the user has no right to anything."""
     monkeypatch.setattr(client_memory, "CALLS_MAX", 4)

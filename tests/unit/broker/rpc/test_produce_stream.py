@@ -274,6 +274,7 @@ def test_a_call_of_its_own_waits_for_memory_likewise() -> None:
     simulated(test)
 
 
+@pytest.mark.buffers("grpc_unprepared_batches")
 @pytest.mark.usefixtures("_little_memory")
 def test_a_user_does_not_wait_behind_the_unprepared_batches_of_another() -> None:
     async def test(cluster: ReplicaWorld) -> None:

@@ -33,6 +33,7 @@ def loaded_state(max_record_locks: int = 10) -> SharePartition:
     return core
 
 
+@pytest.mark.rules("S10")
 @pytest.mark.parametrize(
     ("offset", "delivery_count", "is_granted"),
     [
@@ -46,7 +47,7 @@ def loaded_state(max_record_locks: int = 10) -> SharePartition:
         pytest.param(LOCKED + 1, 1, False, id="not read from the log"),
     ],
 )
-def test_s10_only_the_next_attempt_of_an_available_record_is_granted(
+def test_only_the_next_attempt_of_an_available_record_is_granted(
     offset: int, delivery_count: int, is_granted: bool
 ) -> None:
     core = loaded_state()
@@ -55,14 +56,16 @@ def test_s10_only_the_next_attempt_of_an_available_record_is_granted(
     assert core.next_write() is None
 
 
-def test_s10_claims_do_not_pass_the_limit_of_locks_or_of_unfinished_records() -> None:
+@pytest.mark.rules("S10")
+def test_claims_do_not_pass_the_limit_of_locks_or_of_unfinished_records() -> None:
     core = loaded_state(max_record_locks=1)
     assert not core.claim("a", Claim(FRESH, 0, 1), 0)
     core.take_in(LogSlice(core.end_offset, 10**6, [(core.end_offset, 10**6 - 1)]), 10**6)
     assert core.progress(core.end_offset, 0).lag == UNFINISHED_MAX
 
 
-def test_s10_a_claim_does_not_end_a_pause() -> None:
+@pytest.mark.rules("S10")
+def test_a_claim_does_not_end_a_pause() -> None:
     core = SharePartition(Snapshot(0), DeliveryRules())
     core.acquire(Demand("a", 1), LogSlice(0, 1, [(0, 0)]), 0)
     core.acknowledge("a", [Acknowledgement(0, 0, AcknowledgeType.RELEASE, delay_ms=500)], 0)
@@ -82,8 +85,9 @@ async def fetch_offsets(member: ShareMember) -> list[int]:
     return [offset for first, last, _ in acquisition.ranges for offset in range(first, last + 1)]
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_claims_are_decided_before_a_member_that_came_earlier_is_served(it: ShareLeader) -> None:
+async def test_claims_are_decided_before_a_member_that_came_earlier_is_served(it: ShareLeader) -> None:
     for _ in range(4):
         await it.fill(1)
     worker = it.member("worker")
@@ -101,8 +105,9 @@ async def test_s10_claims_are_decided_before_a_member_that_came_earlier_is_serve
     assert (context.granted_claims, context.refused_claims) == (2, 2)
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_a_record_of_an_open_transaction_cannot_be_claimed(it: ShareLeader) -> None:
+async def test_a_record_of_an_open_transaction_cannot_be_claimed(it: ShareLeader) -> None:
     it.configure(share_isolation_level="read_committed")
     await it.fill(1)
     await it.fill(1, transactional=True, producer_id=ProducerId(7), producer_epoch=ProducerEpoch(0), base_sequence=0)
@@ -112,8 +117,9 @@ async def test_s10_a_record_of_an_open_transaction_cannot_be_claimed(it: ShareLe
     assert it.share_manager.context.granted_claims == 1
 
 
+@pytest.mark.rules("S10")
 @with_share_leader()
-async def test_s10_a_leader_that_a_member_has_left_for_its_successor_keeps_the_locks(it: ShareLeader) -> None:
+async def test_a_leader_that_a_member_has_left_for_its_successor_keeps_the_locks(it: ShareLeader) -> None:
     await it.fill(1)
     worker = it.member("worker")
     assert await fetch_offsets(worker) == [0]

@@ -85,8 +85,9 @@ def problems(leader: ShareLeader) -> list[str]:
     return [problem.message for problem in current if problem.kind == ProblemKind.DEAD_LETTERS_WAIT]
 
 
+@pytest.mark.rules("S7")
 @with_share_leader()
-async def test_s7_a_copy_has_the_record_with_its_own_headers_and_the_reason(leader: ShareLeader) -> None:
+async def test_a_copy_has_the_record_with_its_own_headers_and_the_reason(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
     await produce(leader, b"k", None, ("trace", b"17"), ("empty", None), ("__dlq.errors.topic", b"forged"))
     (await reject_all(leader, "no such user")).close()
@@ -117,8 +118,9 @@ async def test_many_letters_without_copies_are_written_in_batches_that_fit(leade
     assert seen == [(str(offset), REJECTED, False) for offset in range(300)]
 
 
+@pytest.mark.rules("S7")
 @with_share_leader()
-async def test_s7_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader: ShareLeader) -> None:
+async def test_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader: ShareLeader) -> None:
     await prepare(leader)
     await leader.fill(2)
     (await reject_all(leader)).close()
@@ -131,8 +133,9 @@ async def test_s7_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader
     assert ([letter.value for letter in await letters(leader)], problems(leader)) == ([b"0", b"1"], [])
 
 
+@pytest.mark.rules("S7")
 @with_share_leader()
-async def test_s7_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: ShareLeader) -> None:
+async def test_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: ShareLeader) -> None:
     await prepare(leader, max_message_bytes="1000", **FIT)
     values = [os.urandom(2_000), b"small", b"compressible" * 1_000]
     for value in values:
@@ -146,8 +149,9 @@ async def test_s7_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: S
     assert [letter.value for letter in await letters(leader)] == [*values[1:], values[0]]
 
 
+@pytest.mark.rules("S7")
 @with_share_leader()
-async def test_s7_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limit_late(leader: ShareLeader) -> None:
+async def test_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limit_late(leader: ShareLeader) -> None:
     await prepare(leader, max_message_bytes="1000", **FIT)
     await produce(leader, None, value := os.urandom(2_000))
     leader.broker.cluster.configure("dlq.t", max_message_bytes="3000")  # only the writer sees this before `replay`
@@ -158,8 +162,9 @@ async def test_s7_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_l
     assert [letter.value for letter in await letters(leader)] == [value]
 
 
+@pytest.mark.rules("S7")
 @with_share_leader()
-async def test_s7_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(leader: ShareLeader) -> None:
+async def test_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
     await leader.fill(1)
     await leader.fill(1)
@@ -192,6 +197,7 @@ async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(leader: Sha
     assert (await until(leader, lambda it: not it.lag, "dlq.t")).end_offset == 1
 
 
+@pytest.mark.work_for_users("Writing a dead letter")
 @with_share_leader()
 async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
@@ -230,6 +236,7 @@ async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_o
     assert len(await letters(leader)) == 1
 
 
+@pytest.mark.work_for_users("Writing a dead letter")
 @pytest.mark.slow
 @with_share_leader()
 async def test_letters_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:

@@ -399,8 +399,9 @@ async def test_one_pause_does_not_lengthen_the_lease_for_which_a_successor_waits
     assert leases == [LEASE_MS, LEASE_MS]
 
 
+@pytest.mark.rules("S9")
 @with_share_leader()
-async def test_s9_locks_do_not_expire_while_the_member_waits_for_a_late_write(it: ShareLeader) -> None:
+async def test_locks_do_not_expire_while_the_member_waits_for_a_late_write(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(2)
     await take(member)
@@ -525,6 +526,7 @@ async def test_records_that_are_archived_without_dead_letters_are_counted_and_lo
     assert counts["klamm_share_dropped_records_total"] == [2]
 
 
+@pytest.mark.buffers("share_partitions")
 @with_share_leader()
 async def test_the_partitions_of_one_user_leave_room_for_another(it: ShareLeader) -> None:
     async def read(group_id: str, user: str) -> list[ErrorCode]:

@@ -54,8 +54,9 @@ async def come_back(ladder: Ladder, count: int) -> None:
     await ladder.until(lambda: len(ladder.arrived()) == count)
 
 
+@pytest.mark.rules("D5")
 @with_share_leader()
-async def test_d5_a_back_off_counts_on_and_a_delay_does_not_in_a_compressed_topic(leader: ShareLeader) -> None:
+async def test_a_back_off_counts_on_and_a_delay_does_not_in_a_compressed_topic(leader: ShareLeader) -> None:
     leader.configure(share_retry_backoff_ms=60_000, share_retry_backoff_max_ms=60_000)
     leader.broker.cluster.configure("t", compression_type="gzip")
     async with ladder_of(leader) as ladder:
@@ -70,8 +71,9 @@ async def test_d5_a_back_off_counts_on_and_a_delay_does_not_in_a_compressed_topi
         assert ladder.records("t", 0)[-1].headers[:-1] == [("trace", None), *own]
 
 
+@pytest.mark.rules("D5")
 @with_share_leader()
-async def test_d5_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -> None:
+async def test_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -> None:
     def copy(group_id: str, attempts: int) -> bytes:
         return retry_copy.retry_body(Record(key=b"a", value=b"job"), group_id, attempts, 0) or b""
 
@@ -95,8 +97,9 @@ async def test_copies_do_not_pass_the_limit_of_unfinished_records(leader: ShareL
         assert await take(leader.member("a")) == [(0, 3, 2)]
 
 
+@pytest.mark.rules("D5")
 @with_share_leader()
-async def test_d5_a_job_that_cannot_be_copied_waits_where_it_is(leader: ShareLeader) -> None:
+async def test_a_job_that_cannot_be_copied_waits_where_it_is(leader: ShareLeader) -> None:
     leader.configure(share_retry_backoff_ms=HOUR_MS, share_retry_backoff_max_ms=HOUR_MS)
     leader.broker.cluster.configure("t", max_message_bytes="1000")
     async with ladder_of(leader):
@@ -132,8 +135,9 @@ async def test_a_delay_is_refused_without_a_ladder_and_in_a_compacted_topic(lead
         assert not await is_refused()
 
 
+@pytest.mark.rules("D5")
 @with_share_leader()
-async def test_d5_jobs_stay_and_the_reason_is_shown_while_the_ladder_takes_none(leader: ShareLeader) -> None:
+async def test_jobs_stay_and_the_reason_is_shown_while_the_ladder_takes_none(leader: ShareLeader) -> None:
     leader.configure(share_retry_backoff_ms=HOUR_MS, share_retry_backoff_max_ms=HOUR_MS)
     async with ladder_of(leader) as ladder:
         ladder.cluster.configure("t.ladder", max_message_bytes="10")
@@ -189,6 +193,7 @@ async def test_a_queue_without_a_list_of_topics_has_the_author_of_its_dead_lette
     assert not refusal(GROUP, leader.settings, "t", FIRST_METADATA_VERSION)
 
 
+@pytest.mark.work_for_users("Retrying a released job")
 @with_share_leader()
 async def test_retries_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
@@ -203,6 +208,7 @@ async def test_retries_are_compressed_and_count_against_the_quota_of_their_autho
         assert await take(member) == [(1, 1, 1)]
 
 
+@pytest.mark.work_for_users("Retrying a released job")
 @with_share_leader()
 async def test_retries_leave_half_of_the_waiting_bytes_to_producers(leader: ShareLeader) -> None:
     async def delay_a_job() -> ErrorCode:

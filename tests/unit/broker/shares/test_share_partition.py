@@ -82,7 +82,8 @@ def test_max_records_is_rounded_up_to_whole_batches_unless_it_is_strict() -> Non
     assert queue.take("c", 10) == [(210, 299, 1)]
 
 
-def test_s4_locks_never_pass_their_limit_and_one_slow_record_stops_nothing() -> None:
+@pytest.mark.rules("S4")
+def test_locks_never_pass_their_limit_and_one_slow_record_stops_nothing() -> None:
     queue = Queue(max_record_locks=150)
     assert queue.take("slow", 1, is_strict=True) == [(0, 0, 1)]
     for first in range(1, 20_000, 149):
@@ -149,7 +150,8 @@ def test_a_returned_record_is_available_at_once_and_its_delivery_does_not_count(
     assert queue.take("b") == [(0, 99, 1)]
 
 
-def test_s4_nothing_follows_from_a_change_before_it_is_stored() -> None:
+@pytest.mark.rules("S4")
+def test_nothing_follows_from_a_change_before_it_is_stored() -> None:
     queue = Queue(((0, 1),), has_dead_letters=True)
     queue.take()
     queue.stores = False
@@ -290,7 +292,8 @@ def test_suspects_share_their_room_with_those_of_other_partitions_and_join_no_ne
     assert (queue.take(), queue.take(), queue.machine.holding("a")) == ([(4, 7, 3)], [], (8, 1.0))
 
 
-def test_s6_a_last_attempt_waits_for_a_member_with_no_records_but_only_for_half_a_lock() -> None:
+@pytest.mark.rules("S6")
+def test_a_last_attempt_waits_for_a_member_with_no_records_but_only_for_half_a_lock() -> None:
     queue = Queue(((0, 0), (1, 1)), delivery_count_limit=2)
     queue.take("crashes", 1)
     queue.take("busy", 1)
@@ -331,8 +334,9 @@ def test_deleted_records_are_skipped_but_those_in_work_still_make_dead_letters()
     )
 
 
+@pytest.mark.rules("S3")
 @pytest.mark.parametrize(("end_offset", "acquired"), [(20, (20, 99, 1)), (60, (60, 99, 1))])
-def test_s3_records_that_replace_lost_ones_are_delivered(end_offset: int, acquired: tuple[int, int, int]) -> None:
+def test_records_that_replace_lost_ones_are_delivered(end_offset: int, acquired: tuple[int, int, int]) -> None:
     queue = Queue(snapshot=Snapshot(50, (StateRange(51, 80, RecordState.ARCHIVED, 0),)))
     assert not queue.machine.truncate(81)
     assert queue.machine.truncate(end_offset)

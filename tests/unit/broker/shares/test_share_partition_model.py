@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Demand, LogSlice
@@ -156,9 +157,10 @@ class Comparison:
         assert not deadlines or (self.machine.next_deadline_ms or 10**9) <= min(deadlines)
 
 
+@pytest.mark.rules("S3")
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**32))
-def test_s3_any_history_matches_the_model_and_ends_with_every_record_final(seed: int) -> None:
+def test_any_history_matches_the_model_and_ends_with_every_record_final(seed: int) -> None:
     random = Random(seed)
     both = Comparison(random)
     common = (both.take, both.acknowledge, both.store) * 5

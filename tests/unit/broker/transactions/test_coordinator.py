@@ -210,7 +210,8 @@ def test_leaders_are_notified_of_the_partitions_that_a_client_of_protocol_1_has_
     run(scenario)
 
 
-def test_t6_t27_a_new_coordinator_sends_the_markers_again_and_the_old_one_stops() -> None:
+@pytest.mark.rules("T6", "T27")
+def test_a_new_coordinator_sends_the_markers_again_and_the_old_one_stops() -> None:
     async def scenario(broker: Coordinated) -> None:
         broker.markers.auto = False
         await broker.coordinator.end(end(await broker.begin()))
@@ -226,7 +227,8 @@ def test_t6_t27_a_new_coordinator_sends_the_markers_again_and_the_old_one_stops(
     run(scenario)
 
 
-def test_t14_each_decision_has_a_higher_number_than_the_one_before_and_keeps_it() -> None:
+@pytest.mark.rules("T14")
+def test_each_decision_has_a_higher_number_than_the_one_before_and_keeps_it() -> None:
     async def scenario(broker: Coordinated) -> None:
         async def transact(producer: ProducerResult) -> ProducerResult:
             assert await broker.coordinator.add_partitions(add(producer, A)) == (NONE,)
@@ -250,7 +252,8 @@ def test_t14_each_decision_has_a_higher_number_than_the_one_before_and_keeps_it(
     run(scenario)
 
 
-def test_t27_leaderships_that_end_while_they_load_leave_the_state_of_the_last_one() -> None:
+@pytest.mark.rules("T27")
+def test_leaderships_that_end_while_they_load_leave_the_state_of_the_last_one() -> None:
     """KAFKA-18137"""
 
     async def scenario(broker: Coordinated) -> None:
@@ -268,7 +271,8 @@ def test_t27_leaderships_that_end_while_they_load_leave_the_state_of_the_last_on
     run(scenario)
 
 
-def test_t4_t24_a_deposed_coordinator_with_stale_metadata_answers_nothing_from_memory() -> None:
+@pytest.mark.rules("T4", "T24")
+def test_a_deposed_coordinator_with_stale_metadata_answers_nothing_from_memory() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
         result = await broker.coordinator.end(end(producer))
@@ -284,7 +288,8 @@ def test_t4_t24_a_deposed_coordinator_with_stale_metadata_answers_nothing_from_m
     run(scenario)
 
 
-def test_t28_a_transaction_ends_at_its_time_out_without_a_request() -> None:
+@pytest.mark.rules("T28")
+def test_a_transaction_ends_at_its_time_out_without_a_request() -> None:
     async def scenario(broker: Coordinated) -> None:
         await broker.begin()
         await asyncio.sleep(59.9)
@@ -295,7 +300,8 @@ def test_t28_a_transaction_ends_at_its_time_out_without_a_request() -> None:
     run(scenario)
 
 
-def test_t28_a_transaction_does_not_get_more_time_when_its_coordinator_moves() -> None:
+@pytest.mark.rules("T28")
+def test_a_transaction_does_not_get_more_time_when_its_coordinator_moves() -> None:
     async def scenario(broker: Coordinated) -> None:
         await broker.begin()
         for _ in range(2):
@@ -308,8 +314,9 @@ def test_t28_a_transaction_does_not_get_more_time_when_its_coordinator_moves() -
     run(scenario)
 
 
+@pytest.mark.rules("T28")
 @pytest.mark.parametrize("epoch_max", [2**15 - 1, 1])
-def test_t28_a_transaction_that_the_log_just_had_room_for_can_be_ended(epoch_max: int) -> None:
+def test_a_transaction_that_the_log_just_had_room_for_can_be_ended(epoch_max: int) -> None:
     """Its last record says more than the one before. If that was too large, readers would wait forever."""
 
     async def scenario(broker: Coordinated) -> None:
@@ -322,8 +329,9 @@ def test_t28_a_transaction_that_the_log_just_had_room_for_can_be_ended(epoch_max
     run(scenario, epoch_max)
 
 
+@pytest.mark.rules("T25")
 @pytest.mark.slow
-def test_t25_many_new_producers_at_once_get_different_ids() -> None:
+def test_many_new_producers_at_once_get_different_ids() -> None:
     async def scenario(broker: Coordinated) -> None:
         requests = [InitProducerIdRequest(f"t{number}", 60_000) for number in range(200)]
         results = await asyncio.gather(*map(broker.coordinator.init_producer_id, requests))
@@ -475,7 +483,8 @@ def test_the_coordinator_verifies_which_partitions_belong_to_a_transaction() -> 
     run(scenario)
 
 
-def test_t11_a_deposed_coordinator_says_yes_only_to_leaders_that_would_notice_the_marker_of_its_successor() -> None:
+@pytest.mark.rules("T11")
+def test_a_deposed_coordinator_says_yes_only_to_leaders_that_would_notice_the_marker_of_its_successor() -> None:
     async def scenario(broker: Coordinated) -> None:
         producer = await broker.begin()
         broker.log.elect(2)
@@ -552,6 +561,7 @@ def test_unreadable_records_do_not_stop_a_coordinator(caplog: pytest.LogCaptureF
     assert caplog.text.count("transaction_record_skipped") == 3
 
 
+@pytest.mark.buffers("transactional_ids")
 def test_the_ids_of_one_user_neither_keep_out_nor_expire_those_of_another() -> None:
     async def scenario(broker: Coordinated) -> None:
         async def begin(name: str, user: str) -> ErrorCode:
@@ -569,6 +579,7 @@ def test_the_ids_of_one_user_neither_keep_out_nor_expire_those_of_another() -> N
     run(scenario, config=TransactionConfig(max_ids=20))
 
 
+@pytest.mark.buffers("transaction_state")
 def test_a_transaction_at_the_end_of_its_users_share_cannot_grow_but_can_commit() -> None:
     async def scenario(broker: Coordinated) -> None:
         coordinator = broker.coordinator

@@ -95,8 +95,9 @@ def cells(table: str) -> list[tuple[str, bool, int, str]]:
     return found
 
 
+@pytest.mark.rules("T5", "T7")
 @pytest.mark.parametrize(("state", "commits", "epoch", "expected"), cells(PROTOCOL_2))
-def test_t5_t7_ends_with_protocol_2(state: str, commits: bool, epoch: int, expected: str) -> None:
+def test_requests_to_end_a_transaction_with_protocol_2(state: str, commits: bool, epoch: int, expected: str) -> None:
     before = state_of(state)
     decision = end(before, commits=commits, epoch=epoch, protocol=2)
     assert outcome(before, decision) == expected
@@ -106,8 +107,9 @@ def test_t5_t7_ends_with_protocol_2(state: str, commits: bool, epoch: int, expec
         assert decision.response == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
 
 
+@pytest.mark.rules("T5", "T7")
 @pytest.mark.parametrize(("state", "commits", "epoch", "expected"), cells(PROTOCOL_1))
-def test_t5_t7_ends_with_protocol_1(state: str, commits: bool, epoch: int, expected: str) -> None:
+def test_requests_to_end_a_transaction_with_protocol_1(state: str, commits: bool, epoch: int, expected: str) -> None:
     before = state_of(state, protocol=1)
     decision = end(before, commits=commits, epoch=epoch, protocol=1)
     assert outcome(before, decision) == expected
@@ -125,6 +127,7 @@ def test_an_unknown_id_and_an_unknown_producer_are_refused(protocol: int) -> Non
     assert decide(request, before, context) == (before, ProducerResult(unknown))
 
 
+@pytest.mark.rules("T5")
 @pytest.mark.parametrize(
     ("state", "commits", "expected"),
     [
@@ -137,7 +140,7 @@ def test_an_unknown_id_and_an_unknown_producer_are_refused(protocol: int) -> Non
         ("Ongoing", True, "PRODUCER_FENCED"),
     ],
 )
-def test_t5_a_commit_with_protocol_2_can_be_repeated_with_protocol_1(state: str, commits: bool, expected: str) -> None:
+def test_a_commit_with_protocol_2_can_be_repeated_with_protocol_1(state: str, commits: bool, expected: str) -> None:
     """Flink's sink does so after each crash. Told that it is fenced, it reports a loss of data."""
     before = state_of(state)
     assert outcome(before, end(before, commits=commits, epoch=EPOCH - 1, protocol=1)) == expected
@@ -247,7 +250,8 @@ def test_partitions_are_added_once(state: str, request_: AddPartitionsRequest, e
         assert decision.response == (ErrorCode.NONE,) * len(request_.partitions)
 
 
-def test_t9_a_topic_created_again_is_another_partition() -> None:
+@pytest.mark.rules("T9")
+def test_a_topic_created_again_is_another_partition() -> None:
     old, new = (TransactionPartition("t", 0, TopicId(int=number)) for number in (1, 2))
     context = TransactionalId().context
     before = decide(add(old), state_of("Empty"), context).metadata
@@ -256,7 +260,8 @@ def test_t9_a_topic_created_again_is_another_partition() -> None:
     assert after.partitions == {old, new}
 
 
-def test_t24_a_topic_that_was_created_again_when_an_older_client_named_it_belongs_to_its_transaction() -> None:
+@pytest.mark.rules("T24")
+def test_a_topic_that_was_created_again_when_an_older_client_named_it_belongs_to_its_transaction() -> None:
     """Otherwise the client would get INVALID_TXN_STATE for its records, and give up."""
     old, new = (TransactionPartition("t", 0, TopicId(int=number)) for number in (1, 2))
     context = TransactionalId().context

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from harness.transactional_id import NAME, TransactionalId
 from klamm.broker.coordination.client_connection import Attempt, ClientConnection
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
@@ -62,7 +63,8 @@ class OldClient:
         return self.one.titles()[-1]
 
 
-def test_t2_an_end_that_was_held_up_does_not_end_the_next_transaction() -> None:
+@pytest.mark.rules("T2")
+def test_an_end_that_was_held_up_does_not_end_the_next_transaction() -> None:
     client = OldClient()
     given_up = client.connect()
     assert client.add(given_up) is NONE
@@ -75,7 +77,8 @@ def test_t2_an_end_that_was_held_up_does_not_end_the_next_transaction() -> None:
     assert client.state == "CompleteCommit"
 
 
-def test_t2_also_if_it_was_sent_over_the_newer_one_of_two_connections() -> None:
+@pytest.mark.rules("T2")
+def test_a_late_end_over_the_newer_of_two_connections_does_not_end_the_next_transaction() -> None:
     client = OldClient()
     older, newer = client.connect(), client.connect()
     client.write(older)
@@ -84,7 +87,8 @@ def test_t2_also_if_it_was_sent_over_the_newer_one_of_two_connections() -> None:
     assert client.state == "Ongoing"
 
 
-def test_t2_also_if_it_was_sent_again_over_a_connection_opened_between_the_two_transactions() -> None:
+@pytest.mark.rules("T2")
+def test_a_late_end_over_a_connection_opened_between_two_transactions_does_not_end_the_second() -> None:
     client = OldClient()
     client.write(client.connect())
     given_up = client.connect()
@@ -153,7 +157,8 @@ def test_after_a_new_epoch_nothing_can_be_late_whichever_connection_is_used() ->
         assert client.add(writing) is client.end(committing) is NONE
 
 
-def test_t2_a_new_coordinator_trusts_no_connection_from_before_its_time() -> None:
+@pytest.mark.rules("T2")
+def test_a_new_coordinator_trusts_no_connection_from_before_its_time() -> None:
     client = OldClient()
     given_up, current = client.connect(), client.connect()
     client.write(current)
@@ -172,7 +177,8 @@ def test_a_request_that_changes_nothing_is_answered_whichever_connection_brings_
     assert client.add(newer) is client.add(older) is NONE
 
 
-def test_t24_a_new_producer_is_not_fenced_by_its_own_first_request_that_was_held_up() -> None:
+@pytest.mark.rules("T24")
+def test_a_new_producer_is_not_fenced_by_its_own_first_request_that_was_held_up() -> None:
     client = OldClient()
 
     def begin(over: ClientConnection) -> ErrorCode:

@@ -157,6 +157,7 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
     sending(test)
 
 
+@pytest.mark.rules("T6")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "error",
@@ -170,7 +171,7 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
         ErrorCode.UNKNOWN_SERVER_ERROR,
     ],
 )
-def test_t6_it_never_gives_up_and_is_never_busy(error: ErrorCode) -> None:
+def test_the_sender_never_gives_up_and_is_never_busy(error: ErrorCode) -> None:
     async def test(it: Sending) -> None:
         it.leaders.on_marker = lambda _: error
         it.send("t", it.partition("a", 1))
@@ -184,7 +185,8 @@ def test_t6_it_never_gives_up_and_is_never_busy(error: ErrorCode) -> None:
     sending(test)
 
 
-def test_t6_a_partition_without_a_leader_is_waited_for_with_one_warning(
+@pytest.mark.rules("T6")
+def test_a_partition_without_a_leader_is_waited_for_with_one_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def test(it: Sending) -> None:
@@ -222,7 +224,8 @@ def test_a_new_leader_is_asked_while_the_old_one_hangs() -> None:
     sending(test)
 
 
-def test_t14_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker() -> None:
+@pytest.mark.rules("T14")
+def test_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker() -> None:
     """Else its request might come when the producer is in the next transaction, and that leader would not know it."""
 
     async def test(it: Sending) -> None:
@@ -248,7 +251,8 @@ def test_t14_with_protocol_1_the_last_leader_that_was_asked_must_have_the_marker
     sending(test)
 
 
-def test_t6_a_leader_that_does_not_know_the_new_coordinator_gets_the_marker_again() -> None:
+@pytest.mark.rules("T6")
+def test_a_leader_that_does_not_know_the_new_coordinator_gets_the_marker_again() -> None:
     async def test(it: Sending) -> None:
         it.seen, late = MetadataImage.empty(), it.seen
         it.send("t", it.partition("a", 0))
@@ -261,7 +265,8 @@ def test_t6_a_leader_that_does_not_know_the_new_coordinator_gets_the_marker_agai
     sending(test)
 
 
-def test_t16_a_partition_is_left_out_only_if_its_topic_id_is_gone() -> None:
+@pytest.mark.rules("T16")
+def test_a_partition_is_left_out_only_if_its_topic_id_is_gone() -> None:
     async def test(it: Sending) -> None:
         old = it.partition("a", 1)
         it.leaders.on_marker = lambda _: ErrorCode.NOT_ENOUGH_REPLICAS
@@ -353,9 +358,10 @@ def test_offsets_go_to_the_group_coordinator_and_local_partitions_need_no_networ
     sending(test)
 
 
+@pytest.mark.rules("T6", "T16")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
-def test_t6_t16_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: int) -> None:
+def test_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: int) -> None:
     async def test(it: Sending) -> None:
         random = Random(seed)
 

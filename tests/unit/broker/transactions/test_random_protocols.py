@@ -73,10 +73,11 @@ class Upgrading:
         return next(state for state in reversed(states) if state is not None and state.state.is_prepare)
 
 
+@pytest.mark.rules("T29")
 @pytest.mark.slow
 @pytest.mark.parametrize("protocols", [(1,), (1, 2)])
 @pytest.mark.parametrize("seed", range(10))
-def test_t29_each_transaction_ends_as_the_response_to_its_producer_said(seed: int, protocols: tuple[int, ...]) -> None:
+def test_each_transaction_ends_as_the_response_to_its_producer_said(seed: int, protocols: tuple[int, ...]) -> None:
     world = Upgrading(seed)
     producer = world.ask(InitProducerIdRequest(NAME, 10**9))
     assert isinstance(producer, ProducerResult)

@@ -416,8 +416,9 @@ def check(world: World) -> None:
         assert state.former >= newest, "T23: a transaction of an earlier producer was committed"
 
 
+@pytest.mark.rules("T1", "T24")
 @pytest.mark.parametrize("seed", range(30))
-def test_t1_t24_a_producer_alone_with_its_id_is_never_fenced_and_no_transaction_is_torn(seed: int) -> None:
+def test_a_producer_alone_with_its_id_is_never_fenced_and_no_transaction_is_torn(seed: int) -> None:
     world = World(seed, takes_over=False)
     for _ in range(1_500):
         world.step()
@@ -427,8 +428,9 @@ def test_t1_t24_a_producer_alone_with_its_id_is_never_fenced_and_no_transaction_
     check(world)
 
 
+@pytest.mark.rules("T1", "T23")
 @pytest.mark.parametrize("seed", range(30))
-def test_t1_t23_whoever_takes_over_fences_the_others_and_no_transaction_is_torn(seed: int) -> None:
+def test_whoever_takes_over_fences_the_others_and_no_transaction_is_torn(seed: int) -> None:
     world = World(seed, takes_over=True)
     for _ in range(1_500):
         world.step()
@@ -440,8 +442,9 @@ def test_t1_t23_whoever_takes_over_fences_the_others_and_no_transaction_is_torn(
     check(world)
 
 
+@pytest.mark.rules("T30")
 @pytest.mark.parametrize("seed", range(15))
-def test_t30_an_id_that_expires_while_it_is_used_leaves_no_transaction_open(seed: int) -> None:
+def test_an_id_that_expires_while_it_is_used_leaves_no_transaction_open(seed: int) -> None:
     world = World(seed, takes_over=True, expiration_ms=3_000)
     for _ in range(1_500):
         world.step()

@@ -52,8 +52,9 @@ def test_what_is_written_is_read(state: TransactionMetadata) -> None:
     assert parse_metadata(value_of(state)) == state
 
 
+@pytest.mark.rules("T6")
 @given(metadata(), st.booleans(), st.sampled_from([TransactionState.PREPARE_COMMIT, TransactionState.PREPARE_ABORT]))
-def test_t6_a_transaction_whose_record_fits_into_a_batch_can_be_ended(
+def test_a_transaction_whose_record_fits_into_a_batch_can_be_ended(
     state: TransactionMetadata, timed_out: bool, end: TransactionState
 ) -> None:
     ongoing = replace(

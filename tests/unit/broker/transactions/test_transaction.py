@@ -50,7 +50,8 @@ def opened(one: TransactionalId) -> ProducerResult:
     return producer
 
 
-def test_t21_a_transaction_goes_through_all_states_and_the_next_one_has_the_next_epoch() -> None:
+@pytest.mark.rules("T21")
+def test_a_transaction_goes_through_all_states_and_the_next_one_has_the_next_epoch() -> None:
     one = TransactionalId()
     producer = opened(one)
     assert producer == got(0)
@@ -74,7 +75,8 @@ def after_lost_commit() -> TransactionalId:
     return one
 
 
-def test_rule_47_after_a_power_failure_the_next_producer_gets_a_new_id_and_lost_epochs_are_aborted() -> None:
+@pytest.mark.rules("47")
+def test_after_a_power_failure_the_next_producer_gets_a_new_id_and_lost_epochs_are_aborted() -> None:
     one = after_lost_commit()
     ticket = one.send(init())
     one.replicate()
@@ -84,7 +86,8 @@ def test_rule_47_after_a_power_failure_the_next_producer_gets_a_new_id_and_lost_
     assert one.ask(init()) == got(2, 8)
 
 
-def test_rule_47_after_a_power_failure_a_commit_moves_to_a_new_id_and_commits_no_lost_epoch() -> None:
+@pytest.mark.rules("47")
+def test_after_a_power_failure_a_commit_moves_to_a_new_id_and_commits_no_lost_epoch() -> None:
     one = after_lost_commit()
     assert one.ask(end(got(0))) == got(0, 8)
     assert [(each.producer, each.commits) for each in one.markers] == [((7, 1), True)]
@@ -93,7 +96,8 @@ def test_rule_47_after_a_power_failure_a_commit_moves_to_a_new_id_and_commits_no
     assert one.ask(init()) == got(1, 8)
 
 
-def test_rule_47_lost_epochs_are_remembered_over_transactions_that_raise_none_and_a_failover() -> None:
+@pytest.mark.rules("47")
+def test_lost_epochs_are_remembered_over_transactions_that_raise_none_and_a_failover() -> None:
     one = after_lost_commit()
     assert one.ask(end(got(0), protocol=1)) == got(0)
     one.finish()
@@ -111,7 +115,8 @@ def test_with_protocol_1_the_epoch_stays_and_so_it_does_in_the_markers() -> None
     assert one.ask(add(producer, A, protocol=1)) == (NONE,)
 
 
-def test_t4_t27_nobody_hears_of_a_decision_before_it_is_replicated() -> None:
+@pytest.mark.rules("T4", "T27")
+def test_nobody_hears_of_a_decision_before_it_is_replicated() -> None:
     one = TransactionalId()
     producer = opened(one)
     ticket, repeated = one.send(end(producer)), one.send(end(producer))
@@ -153,7 +158,8 @@ def test_a_transaction_that_has_all_markers_is_completed_by_the_next_request_in_
     assert len(one.log) == batches + 1
 
 
-def test_t6_a_transaction_that_has_all_markers_is_completed_without_a_request() -> None:
+@pytest.mark.rules("T6")
+def test_a_transaction_that_has_all_markers_is_completed_without_a_request() -> None:
     one = TransactionalId()
     one.ask(end(opened(one)))
     one.deliver_markers()
@@ -186,7 +192,8 @@ def test_a_client_that_is_gone_begins_nothing() -> None:
     assert one.titles()[-1] == "CompleteCommit"
 
 
-def test_t2_a_repeated_end_of_protocol_1_does_not_end_the_next_transaction() -> None:
+@pytest.mark.rules("T2")
+def test_a_repeated_end_of_protocol_1_does_not_end_the_next_transaction() -> None:
     """The client has heard the first answer, and goes on, while a repeated request is under way."""
     one = TransactionalId()
     producer = opened(one)
@@ -310,7 +317,8 @@ def test_a_new_coordinator_sends_the_markers_again() -> None:
     assert one.titles()[-2:] == ["PrepareCommit", "CompleteCommit"]
 
 
-def test_t5_a_new_coordinator_knows_repeated_requests() -> None:
+@pytest.mark.rules("T5")
+def test_a_new_coordinator_knows_repeated_requests() -> None:
     one = TransactionalId()
     first = one.ask(init())
     assert isinstance(first, ProducerResult)
@@ -362,9 +370,8 @@ def test_a_transaction_ends_at_its_time_out_and_its_producer_goes_on(
     assert one.ask(add(got(1), B)) == (NONE,)
 
 
-def test_t28_the_time_of_a_transaction_begins_with_its_first_partition_and_a_jump_of_the_clock_changes_nothing() -> (
-    None
-):
+@pytest.mark.rules("T28")
+def test_the_time_of_a_transaction_begins_with_its_first_partition_and_a_jump_of_the_clock_changes_nothing() -> None:
     one = TransactionalId()
     producer = one.ask(init())
     assert isinstance(producer, ProducerResult)
@@ -420,7 +427,8 @@ def test_while_there_are_many_ids_each_is_forgotten_after_a_day_without_use() ->
     assert one.states()[-1] is None
 
 
-def test_t30_an_open_transaction_is_never_forgotten() -> None:
+@pytest.mark.rules("T30")
+def test_an_open_transaction_is_never_forgotten() -> None:
     one = TransactionalId(expiration_ms=1_000)
     opened(one)
     one.pass_time(TIMEOUT_MS - 1)
@@ -437,7 +445,8 @@ def test_t30_an_open_transaction_is_never_forgotten() -> None:
 # --- the last epoch ---------------------------------------------------------------------------------------------
 
 
-def test_t22_no_client_gets_the_last_epoch() -> None:
+@pytest.mark.rules("T22")
+def test_no_client_gets_the_last_epoch() -> None:
     """It is 2 here, and stands only in markers."""
     one = TransactionalId(epoch_max=2)
     producer = opened(one)

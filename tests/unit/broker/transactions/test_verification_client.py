@@ -91,6 +91,7 @@ def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_bro
     asking(test, coordinator)
 
 
+@pytest.mark.rules("T26")
 @pytest.mark.parametrize(
     ("error", "expected"),
     [
@@ -100,7 +101,7 @@ def test_the_coordinator_is_asked_once_and_without_the_network_if_it_is_this_bro
         (ErrorCode.TRANSACTION_ABORTABLE, ErrorCode.INVALID_TXN_STATE),
     ],
 )
-def test_t26_a_decision_is_returned_at_once_as_an_error_of_produce(error: ErrorCode, expected: ErrorCode) -> None:
+def test_a_decision_is_returned_at_once_as_an_error_of_produce(error: ErrorCode, expected: ErrorCode) -> None:
     async def test(it: Asking) -> None:
         it.response = answering(error)
         assert await it.client.check(question()) == [expected] * 2

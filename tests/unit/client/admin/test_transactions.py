@@ -92,8 +92,9 @@ def test_a_transaction_that_no_coordinator_knows_can_be_aborted(
             impatient.abort_transaction(AbortTransactionSpec(TopicPartition("missing", 0), 1, 0))
 
 
+@pytest.mark.rules("B8")
 @pytest.mark.slow
-def test_b8_the_command_line_names_who_keeps_readers_waiting(cluster: FakeCluster, dead: Producer) -> None:
+def test_the_command_line_names_who_keeps_readers_waiting(cluster: FakeCluster, dead: Producer) -> None:
     shown = klamm("transactions", "find-hanging", cluster=cluster)
     assert shown.exit_code == 0, shown.output
     row = next(line.split() for line in shown.stdout.splitlines() if line.startswith("orders "))

@@ -56,8 +56,9 @@ class Log:
         return b"".join(self.batches[start:end]), aborted
 
 
+@pytest.mark.rules("T18")
 @pytest.mark.parametrize("seed", range(20))
-def test_t18_from_each_offset_and_with_fetches_of_any_size_exactly_the_committed_records_are_read(seed: int) -> None:
+def test_from_each_offset_and_with_fetches_of_any_size_exactly_the_committed_records_are_read(seed: int) -> None:
     random = Random(seed)
     log = Log()
     writing: set[int] = set()

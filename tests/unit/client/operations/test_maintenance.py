@@ -60,6 +60,7 @@ def faults(*found: tuple[str, int], topic: str | None = "orders") -> ProblemList
     return ProblemList(tuple(Problem(kind, "", topic, None if topic is None else 0, broker) for kind, broker in found))
 
 
+@pytest.mark.rules("44")
 @pytest.mark.parametrize(
     ("reported", "reason"),
     [
@@ -77,7 +78,7 @@ def faults(*found: tuple[str, int], topic: str | None = "orders") -> ProblemList
         (ProblemList(faults_left_out=1), "it is not known which other replicas are intact"),
     ],
 )
-def test_rule_44_the_last_intact_copy_must_not_stop(reported: ProblemList, reason: str | None) -> None:
+def test_the_last_intact_copy_must_not_stop(reported: ProblemList, reason: str | None) -> None:
     admin = admin_with(partition_info())
     admin.describe_cluster.return_value = admin.describe_cluster()._replace(problems=reported)
     assert [reason is not None and reason in each for each in reasons_not_to_stop(admin, 1)] == [True] * bool(reason)

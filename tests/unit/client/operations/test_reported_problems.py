@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from klamm.client.network.problems import problem_list
 from klamm.client.operations.status.cluster_status import ClusterStatus
 from klamm.client.operations.status.problems import SHOWN_MAX, fault_counts
@@ -23,14 +24,16 @@ def sent(message: str, *, broker_id: int = -1, controller_id: int = -1) -> pb.Pr
     return pb.Problem(kind=pb.DAMAGED, message=message, broker_id=broker_id, controller_id=controller_id)
 
 
-def test_rule_44_a_fault_makes_the_cluster_unhealthy_and_is_named() -> None:
+@pytest.mark.rules("44")
+def test_a_fault_makes_the_cluster_unhealthy_and_is_named() -> None:
     found = status(ProblemList(faults=(DAMAGED,)))
     assert not found.healthy
     assert found.problems == ["orders-0 on broker-2: Offsets 5 to 9 are damaged."]
     assert found.to_json()["reported"]["faults"][0]["kind"] == "damaged"
 
 
-def test_rule_44_what_is_not_known_is_not_healthy() -> None:
+@pytest.mark.rules("44")
+def test_what_is_not_known_is_not_healthy() -> None:
     assert "has not heard from broker-3 yet" in status(ProblemList(unheard_brokers=(3,))).problems[0]
     assert status(ProblemList(faults_left_out=2)).problems == ["and 2 more problems"]
     assert fault_counts("orders", ProblemList(faults_left_out=2)) == ["not known"]

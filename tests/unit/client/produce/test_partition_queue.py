@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from uuid import UUID
 
+import pytest
 from klamm.client.produce.partition_queue import (
     KNOWN_MS,
     PRODUCER_EPOCH_MAX,
@@ -55,7 +56,8 @@ def send_all(queue: PartitionQueue, now_ms: int = 0) -> list[ProducerBatch]:
     return sent
 
 
-def test_rule_17_sequences_follow_one_another_and_wrap() -> None:
+@pytest.mark.rules("17")
+def test_sequences_follow_one_another_and_wrap() -> None:
     queue, batches = queue_of(3)
     queue.next_sequence = SEQUENCE_MASK - 4
     assert send_all(queue) == batches
@@ -69,7 +71,8 @@ def test_no_more_than_five_in_flight() -> None:
     assert send_all(queue) == [batches[5]]
 
 
-def test_rule_17_what_is_acked_out_of_turn_still_counts() -> None:
+@pytest.mark.rules("17")
+def test_what_is_acked_out_of_turn_still_counts() -> None:
     # A leader recognizes duplicates of the last five batches. If a sixth were sent while an earlier answer is missing,
     # and the connection then broke, the retry would be refused as out of order and written again in a new epoch.
     queue, batches = queue_of(7)
@@ -100,7 +103,8 @@ def test_the_first_batch_of_a_producer_id_goes_alone_until_it_is_written() -> No
     assert not queue.may_send(0)
 
 
-def test_rule_17_a_leader_may_have_forgotten_the_producer_id_after_a_long_silence() -> None:
+@pytest.mark.rules("17")
+def test_a_leader_may_have_forgotten_the_producer_id_after_a_long_silence() -> None:
     # If the first batch were refused, the second could be accepted with any sequence, and the two would change places.
     queue, batches = queue_of(3)
     assert send_all(queue, KNOWN_MS + 1) == batches[:1]
@@ -108,7 +112,8 @@ def test_rule_17_a_leader_may_have_forgotten_the_producer_id_after_a_long_silenc
     assert send_all(queue, KNOWN_MS + 1) == batches[1:]
 
 
-def test_rule_17_a_recreated_topic_and_a_new_leader_may_not_know_the_producer_id() -> None:
+@pytest.mark.rules("17")
+def test_a_recreated_topic_and_a_new_leader_may_not_know_the_producer_id() -> None:
     for topic_id, leader_epoch in ((UUID(int=2), 0), (TOPIC_ID, 1)):
         queue, batches = queue_of(3)
         queue.send_to(1, topic_id, leader_epoch)
@@ -120,7 +125,8 @@ def test_rule_17_a_recreated_topic_and_a_new_leader_may_not_know_the_producer_id
         assert send_all(queue) == batches[1:]
 
 
-def test_rule_16_an_unknown_outcome_is_retried_with_the_same_sequence() -> None:
+@pytest.mark.rules("16")
+def test_an_unknown_outcome_is_retried_with_the_same_sequence() -> None:
     queue, batches = queue_of(3)
     send_all(queue)
     for batch in batches:
@@ -180,7 +186,8 @@ def test_kip_360_out_of_order_at_the_head_starts_a_new_epoch() -> None:
     assert [(batch.producer_epoch, batch.base_sequence) for batch in (second, third)] == [(1, 0), (1, 10)]
 
 
-def test_rule_17_a_lost_batch_ends_the_epoch_once_all_sent_after_it_is_known_to_be_unwritten() -> None:
+@pytest.mark.rules("17")
+def test_a_lost_batch_ends_the_epoch_once_all_sent_after_it_is_known_to_be_unwritten() -> None:
     queue, batches = queue_of(3)
     lost, sent, unsent = batches
     assert [queue.take(), queue.take()] == [lost, sent]
@@ -195,7 +202,8 @@ def test_rule_17_a_lost_batch_ends_the_epoch_once_all_sent_after_it_is_known_to_
     assert [(batch.producer_epoch, batch.base_sequence) for batch in (sent, unsent)] == [(1, 0), (1, 10)]
 
 
-def test_rule_17_a_lost_batch_that_was_written_after_all_changes_nothing() -> None:
+@pytest.mark.rules("17")
+def test_a_lost_batch_that_was_written_after_all_changes_nothing() -> None:
     queue, (lost, sent, unsent) = queue_of(3)
     assert [queue.take(), queue.take()] == [lost, sent]
     queue.failed(lost)
@@ -205,7 +213,8 @@ def test_rule_17_a_lost_batch_that_was_written_after_all_changes_nothing() -> No
     assert (unsent.producer_epoch, unsent.base_sequence) == (0, 20)
 
 
-def test_rule_17_what_an_earlier_leader_may_have_is_not_written_again_under_a_later_one() -> None:
+@pytest.mark.rules("17")
+def test_what_an_earlier_leader_may_have_is_not_written_again_under_a_later_one() -> None:
     # The later leader lacks the batch. But if it dies before the earlier one has truncated its log, that one leads
     # again.
     queue, (lost, sent, behind) = queue_of(3)
@@ -224,7 +233,8 @@ def test_rule_17_what_an_earlier_leader_may_have_is_not_written_again_under_a_la
     assert (new.producer_epoch, new.base_sequence) == (1, 0)
 
 
-def test_rule_17_what_an_earlier_leader_may_have_goes_again_behind_what_is_not_decided() -> None:
+@pytest.mark.rules("17")
+def test_what_an_earlier_leader_may_have_goes_again_behind_what_is_not_decided() -> None:
     queue, (first, second) = queue_of(2)
     send_all(queue)
     for batch in (first, second):
@@ -237,7 +247,8 @@ def test_rule_17_what_an_earlier_leader_may_have_goes_again_behind_what_is_not_d
     assert [(batch.producer_epoch, batch.base_sequence) for batch in (first, second)] == [(0, 0), (0, 10)]
 
 
-def test_rule_17_what_was_taken_before_an_acked_batch_of_its_epoch_is_written() -> None:
+@pytest.mark.rules("17")
+def test_what_was_taken_before_an_acked_batch_of_its_epoch_is_written() -> None:
     queue, (first, second, third) = queue_of(3)
     send_all(queue)
     queue.acked(second, 0)

@@ -197,7 +197,8 @@ def test_a_cooperative_partition_is_never_given_while_another_has_it(
     check_complete(had, found, after)
 
 
-def test_rule_22_a_partition_claimed_twice_goes_to_the_newer_generation_and_in_the_same_one_to_nobody_yet() -> None:
+@pytest.mark.rules("22")
+def test_a_partition_claimed_twice_goes_to_the_newer_generation_and_in_the_same_one_to_nobody_yet() -> None:
     partition = TopicPartition("t0", 0)
     older = member("a", "t0", owned_partitions=(partition,), generation_id=3)
     newer = member("b", "t0", owned_partitions=(partition,), generation_id=4)

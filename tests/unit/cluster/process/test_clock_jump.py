@@ -58,8 +58,9 @@ def _content(log: PartitionLog) -> list[tuple[int, int]]:
     return found
 
 
+@pytest.mark.rules("28")
 @pytest.mark.parametrize("clean", [True, False])
-def test_rule_28_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_path: Path, clean: bool) -> None:
+def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_path: Path, clean: bool) -> None:
     async def main() -> None:
         clock = FakeClock()
         manager, log = _open(tmp_path, clock)
@@ -103,7 +104,8 @@ def _apply(state: ControllerState, command: Command, time_ms: int) -> tuple[Cont
     return applied.state, applied.response
 
 
-def test_rule_28_a_controller_whose_clock_was_set_back_goes_on_where_it_was() -> None:
+@pytest.mark.rules("28")
+def test_a_controller_whose_clock_was_set_back_goes_on_where_it_was() -> None:
     now_ms = 1_700_000_000_000
     become = BecomeControllerCommand(controller_id=1, controller_epoch=1, proposed_cluster_id="c" * 22)
     state, _ = _apply(ControllerState.empty(), Command(controller_epoch=1, become_controller=become), now_ms)

@@ -165,6 +165,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         assert error_of(command, image, ON) is CLUSTER
 
 
+@pytest.mark.work_for_users("Copying a queue's settings")
 def test_only_an_administrator_may_name_the_author_of_a_setting() -> None:
     image = image_with(Operation.ALTER_CONFIGS, ResourceType.GROUP, "shop")
     for user, error in (("User:ann", CLUSTER), ("User:admin", None)):

@@ -51,6 +51,7 @@ class Cluster:
         }
 
 
+@pytest.mark.work_for_users("Delivering a delayed record")
 @pytest.mark.parametrize("name", ["pay.delayed", "pay.ladder"])
 @pytest.mark.parametrize(("key", "value"), [(BINDING, "id"), (COPY_OF, "primary" + FOR_DELAYS)])
 def test_a_deny_on_a_topic_covers_its_inbox_and_ladder(name: str, key: str, value: str) -> None:
@@ -79,6 +80,7 @@ def test_a_ladder_is_not_open_to_everyone_if_its_topic_has_acls() -> None:
     assert not cluster.rights("pay.ladder", ClientIdentity("User:bob"))
 
 
+@pytest.mark.work_for_users("Writing a dead letter")
 @pytest.mark.parametrize(("group", "topics"), [("pay", ""), ("clerks", "mail,pay")])
 def test_a_deny_of_read_on_a_topic_covers_its_dead_letters(group: str, topics: str) -> None:
     cluster = Cluster(allowed="*", denied="pay")

@@ -48,6 +48,7 @@ def test_all_masks_of_a_topic_count() -> None:
     assert mask_of("customers", ()) == TopicMask()
 
 
+@pytest.mark.work_for_users("Delivering a delayed record")
 def test_a_mask_covers_delayed_records_and_dead_letters_of_dead_letters() -> None:
     masks = (Mask("pay", value=frozenset({"sum"})),)
     assert mask_of("pay.delayed", masks).value == mask_of("pay.ladder", masks).value == {"sum"}

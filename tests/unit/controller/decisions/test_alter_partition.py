@@ -42,6 +42,7 @@ def test_the_isr_it_has_already_is_no_change() -> None:
     assert cluster.image.end_offset == offset
 
 
+@pytest.mark.rules("9", "11")
 @pytest.mark.parametrize(
     ("fields", "error"),
     [
@@ -67,7 +68,7 @@ def test_the_isr_it_has_already_is_no_change() -> None:
         ({"isr": [1, 2, 3]}, ErrorCode.NONE),
     ],
 )
-def test_rule_9_and_11_checks_stand_in_kafkas_order(fields: dict[str, Any], error: ErrorCode) -> None:
+def test_checks_stand_in_kafkas_order(fields: dict[str, Any], error: ErrorCode) -> None:
     cluster = three()
     isr = fields.pop("isr", [1, 2])
     before = cluster.partition("a")
@@ -78,7 +79,8 @@ def test_rule_9_and_11_checks_stand_in_kafkas_order(fields: dict[str, Any], erro
         assert (outcome.leader, outcome.leader_epoch, outcome.partition_epoch) == (-1, -1, -1)
 
 
-def test_rule_7_no_fenced_leaving_or_stale_member_joins() -> None:
+@pytest.mark.rules("7")
+def test_no_fenced_leaving_or_stale_member_joins() -> None:
     cluster = three()
 
     def expand(member: pb.BrokerState) -> ErrorCode:
@@ -98,7 +100,8 @@ def test_rule_7_no_fenced_leaving_or_stale_member_joins() -> None:
     assert expand(pb.BrokerState(broker_id=3, broker_epoch=-1)) is ErrorCode.NONE
 
 
-def test_rule_11_a_sender_under_an_old_epoch_is_refused_entirely() -> None:
+@pytest.mark.rules("11")
+def test_a_sender_under_an_old_epoch_is_refused_entirely() -> None:
     cluster = three()
     entry = cluster.isr_entry(cluster.partition("a"), [1])
     for broker, epoch in ((1, 1), (9, 1)):
@@ -108,7 +111,8 @@ def test_rule_11_a_sender_under_an_old_epoch_is_refused_entirely() -> None:
         assert not response.HasField("alter_partition")
 
 
-def test_rule_9_the_same_partition_twice_in_one_request_changes_once() -> None:
+@pytest.mark.rules("9")
+def test_the_same_partition_twice_in_one_request_changes_once() -> None:
     cluster = three()
     partition = cluster.partition("a")
     entries = [cluster.isr_entry(partition, [1]), cluster.isr_entry(partition, [1, 2, 3])]

@@ -120,7 +120,8 @@ def test_a_copied_log_folder_is_refused() -> None:
 # --- rule 19 -------------------------------------------------------------------------------------------------------
 
 
-def test_rule_19_an_unclean_start_takes_the_broker_out_of_every_isr_before_it_can_lead() -> None:
+@pytest.mark.rules("19")
+def test_an_unclean_start_takes_the_broker_out_of_every_isr_before_it_can_lead() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3], [2, 1, 3]])
     cluster.register(1)
@@ -130,7 +131,8 @@ def test_rule_19_an_unclean_start_takes_the_broker_out_of_every_isr_before_it_ca
     assert state_of(cluster, "a", 0) == (2, [2, 3], [])
 
 
-def test_rule_19_an_unclean_start_takes_it_out_of_the_elr_while_another_holds_the_data() -> None:
+@pytest.mark.rules("19")
+def test_an_unclean_start_takes_it_out_of_the_elr_while_another_holds_the_data() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.fence(3)
@@ -150,7 +152,8 @@ def test_rule_19_an_unclean_start_takes_it_out_of_the_elr_while_another_holds_th
     assert state_of(cluster) == (2, [2], [])
 
 
-def test_rule_19_a_clean_start_stays_eligible() -> None:
+@pytest.mark.rules("19")
+def test_a_clean_start_stays_eligible() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     for broker in (3, 1, 2):
@@ -161,7 +164,8 @@ def test_rule_19_a_clean_start_stays_eligible() -> None:
     assert state_of(cluster) == (1, [1], [2])
 
 
-def test_rule_19_after_kill_9_on_a_machine_that_went_on_it_stays_eligible_and_leaves_every_isr() -> None:
+@pytest.mark.rules("19")
+def test_after_kill_9_on_a_machine_that_went_on_it_stays_eligible_and_leaves_every_isr() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.register(1, killed_epoch=cluster.epoch(1))
@@ -175,7 +179,8 @@ def test_rule_19_after_kill_9_on_a_machine_that_went_on_it_stays_eligible_and_le
     assert state_of(cluster) == (2, [2], [3])
 
 
-def test_rule_19_who_lost_power_is_not_elected_while_those_that_were_killed_hold_the_data() -> None:
+@pytest.mark.rules("19")
+def test_who_lost_power_is_not_elected_while_those_that_were_killed_hold_the_data() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.register(2, killed_epoch=cluster.epoch(2))
@@ -190,7 +195,8 @@ def test_rule_19_who_lost_power_is_not_elected_while_those_that_were_killed_hold
     assert state_of(cluster) == (3, [3], [])
 
 
-def test_rule_19_a_process_killed_under_another_epoch_counts_as_unclean() -> None:
+@pytest.mark.rules("19")
+def test_a_process_killed_under_another_epoch_counts_as_unclean() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     for broker in (3, 1, 2):
@@ -199,7 +205,8 @@ def test_rule_19_a_process_killed_under_another_epoch_counts_as_unclean() -> Non
     assert state_of(cluster) == (None, [], [2])
 
 
-def test_rule_19_a_process_killed_on_another_disk_counts_as_unclean() -> None:
+@pytest.mark.rules("19")
+def test_a_process_killed_on_another_disk_counts_as_unclean() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     for broker in (3, 1, 2):
@@ -208,7 +215,8 @@ def test_rule_19_a_process_killed_on_another_disk_counts_as_unclean() -> None:
     assert state_of(cluster) == (None, [], [2])
 
 
-def test_rule_19_a_wiped_disk_is_never_elected() -> None:
+@pytest.mark.rules("19")
+def test_a_wiped_disk_is_never_elected() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1]])
     cluster.create_topic("b", assignments=[[1, 2]])
@@ -220,7 +228,8 @@ def test_rule_19_a_wiped_disk_is_never_elected() -> None:
     assert cluster.partition("a").recovering
 
 
-def test_rule_19_the_last_copy_is_not_given_up_for_a_disk_that_is_not_mounted() -> None:
+@pytest.mark.rules("19")
+def test_the_last_copy_is_not_given_up_for_a_disk_that_is_not_mounted() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1]])
     cluster.create_topic("b", assignments=[[1, 2]])
@@ -241,7 +250,8 @@ def test_a_new_disk_is_taken_where_others_hold_the_data() -> None:
     assert not cluster.register(1, log_dir=1).error_code
 
 
-def test_rule_19_a_wiped_disk_is_no_last_known_leader() -> None:
+@pytest.mark.rules("19")
+def test_a_wiped_disk_is_no_last_known_leader() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[2, 1]])
     cluster.fence(1)
@@ -265,7 +275,8 @@ def test_a_lone_replica_leads_again_after_kill_9() -> None:
 # --- fencing -------------------------------------------------------------------------------------------------------
 
 
-def test_rule_7_fencing_takes_a_broker_out_of_every_isr() -> None:
+@pytest.mark.rules("7")
+def test_fencing_takes_a_broker_out_of_every_isr() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     applied = cluster.fence(1)
@@ -351,7 +362,8 @@ def test_unfencing_is_refused_for_the_unknown_the_stale_and_the_leaving() -> Non
 # --- controlled shutdown -------------------------------------------------------------------------------------------
 
 
-def test_rule_26_controlled_shutdown_moves_leaderships_and_leaves_the_isr() -> None:
+@pytest.mark.rules("26")
+def test_controlled_shutdown_moves_leaderships_and_leaves_the_isr() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3], [2, 1, 3]])
     response = cluster.shut_down(1)
@@ -365,7 +377,8 @@ def test_rule_26_controlled_shutdown_moves_leaderships_and_leaves_the_isr() -> N
     assert cluster.image.end_offset == offset
 
 
-def test_rule_26_a_sole_leader_leads_on_and_is_informed() -> None:
+@pytest.mark.rules("26")
+def test_a_sole_leader_leads_on_and_is_informed() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1, 2]])
     cluster.create_topic("b", assignments=[[1]])
@@ -375,7 +388,8 @@ def test_rule_26_a_sole_leader_leads_on_and_is_informed() -> None:
     assert cluster.elect("a") is ErrorCode.ELECTION_NOT_NEEDED
 
 
-def test_rule_26_a_replica_that_catches_up_takes_over_from_a_leader_that_is_leaving() -> None:
+@pytest.mark.rules("26")
+def test_a_replica_that_catches_up_takes_over_from_a_leader_that_is_leaving() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.fence(2, 3)
@@ -389,7 +403,8 @@ def test_rule_26_a_replica_that_catches_up_takes_over_from_a_leader_that_is_leav
     assert cluster.shut_down(1).controlled_shutdown.remaining_leaderships == 0
 
 
-def test_rule_26_an_eligible_replica_takes_over() -> None:
+@pytest.mark.rules("26")
+def test_an_eligible_replica_takes_over() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.fence(2, 3)

@@ -201,8 +201,9 @@ def test_cluster_wide_defaults() -> None:
     assert "log.retention.ms" in outcome.error_message
 
 
+@pytest.mark.rules("6")
 @pytest.mark.parametrize("cluster_wide", [False, True])
-def test_rule_6_another_min_isr_clears_who_was_eligible_before_the_new_value_is_seen(cluster_wide: bool) -> None:
+def test_another_min_isr_clears_who_was_eligible_before_the_new_value_is_seen(cluster_wide: bool) -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3], [2, 3, 1]])
     cluster.fence(2, 3)

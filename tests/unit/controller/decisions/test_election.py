@@ -93,7 +93,8 @@ def test_without_logs_the_last_leader_is_the_best_guess_and_then_the_order_of_th
     assert (change.likely_best(ids(1, 2, 3)), change.likely_best(ids(1, 2))) == (3, 1)
 
 
-def test_rule_1_no_leader_is_a_new_epoch_too() -> None:
+@pytest.mark.rules("1")
+def test_no_leader_is_a_new_epoch_too() -> None:
     before = partition(1, (1,))
     after = PartitionChange(before, live(()), TopicConfig.resolve(), isr=()).build()
     assert after is not None

@@ -57,7 +57,8 @@ def test_the_safest_value_is_in_force_until_no_node_has_it() -> None:
     assert not cluster.image.configs
 
 
-def test_rule_6_a_file_that_lowers_the_minimum_clears_who_was_eligible() -> None:
+@pytest.mark.rules("6")
+def test_a_file_that_lowers_the_minimum_clears_who_was_eligible() -> None:
     cluster = cluster_of(1, 2, 3)
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     cluster.fence(2, 3)

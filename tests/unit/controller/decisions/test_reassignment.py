@@ -34,7 +34,8 @@ def test_a_partition_moves_when_the_last_target_replica_is_in_sync() -> None:
     assert partition.leader_epoch == 1
 
 
-def test_rule_1_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader() -> None:
+@pytest.mark.rules("1")
+def test_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader() -> None:
     cluster = four()
     cluster.reassign("a", 0, [1, 3])
     assert cluster.partition("a").leader_epoch == 0
@@ -44,7 +45,8 @@ def test_rule_1_removing_a_replica_is_a_new_leader_epoch_under_the_same_leader()
     assert (partition.replicas, partition.leader, partition.leader_epoch) == ((1, 3), 1, 1)
 
 
-def test_rule_39_replicas_are_removed_only_on_the_current_word_of_a_target() -> None:
+@pytest.mark.rules("39")
+def test_replicas_are_removed_only_on_the_current_word_of_a_target() -> None:
     cluster = four()
     cluster.reassign("a", 0, [2, 3])
     cluster.report_intact("a", 0, 2)  # the other target is not in sync

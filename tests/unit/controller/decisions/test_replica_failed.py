@@ -76,7 +76,8 @@ def give_up(
     return ErrorCode(first.error_code), [record.partition for record in result.records]
 
 
-def test_rule_27_a_failed_leader_is_followed_by_another_of_the_isr() -> None:
+@pytest.mark.rules("27")
+def test_a_failed_leader_is_followed_by_another_of_the_isr() -> None:
     error, [record] = give_up(image([1, 2, 3]), 1)
     assert error is ErrorCode.NONE
     assert (record.leader, list(record.isr), record.leader_epoch, record.partition_epoch) == (2, [2, 3], 5, 10)
@@ -87,7 +88,8 @@ def test_a_failed_replica_is_not_eligible_to_lead_though_the_isr_is_small() -> N
     assert (record.leader, list(record.isr), list(record.eligible_leader_replicas)) == (2, [2], [])
 
 
-def test_rule_8_a_failed_follower_leaves_the_isr_and_the_leader_forgets_how_far_it_was() -> None:
+@pytest.mark.rules("8")
+def test_a_failed_follower_leaves_the_isr_and_the_leader_forgets_how_far_it_was() -> None:
     # It may start over with an empty log, so the leader's knowledge of it must end with this epoch.
     before = image([1, 2, 3])
     _, [record] = give_up(before, 3)
@@ -117,32 +119,37 @@ def test_one_that_counts_for_nothing_changes_nothing() -> None:
     assert give_up(image([1, 2]), 3) == (ErrorCode.NONE, [])
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize(("epoch", "error"), [(3, ErrorCode.FENCED_LEADER_EPOCH), (5, ErrorCode.NOT_CONTROLLER)])
-def test_rule_11_another_leader_epoch_is_refused(epoch: int, error: ErrorCode) -> None:
+def test_another_leader_epoch_is_refused(epoch: int, error: ErrorCode) -> None:
     assert give_up(image([1, 2, 3]), 1, epoch=epoch) == (error, [])
 
 
-def test_rule_11_an_older_registration_is_refused() -> None:
+@pytest.mark.rules("11")
+def test_an_older_registration_is_refused() -> None:
     assert give_up(image([1, 2, 3]), 1, broker_epoch=3) == (ErrorCode.STALE_BROKER_EPOCH, [])
 
 
 # --- full disks ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("27")
 @pytest.mark.parametrize(("full", "leader"), [((1,), 2), ((1, 2), 3), ((), 2)])
-def test_rule_27_a_leader_on_a_full_disk_hands_over_to_a_broker_with_space(full: Sequence[int], leader: int) -> None:
+def test_a_leader_on_a_full_disk_hands_over_to_a_broker_with_space(full: Sequence[int], leader: int) -> None:
     error, [record] = give_up(image([1, 2, 3]), 1, disk_full=True, full=full)
     assert error is ErrorCode.NONE
     assert (record.leader, record.leader_epoch, list(record.isr)) == (leader, 5, [1, 2, 3]), "its log is intact"
 
 
-def test_rule_27_leadership_rests_while_all_disks_are_full() -> None:
+@pytest.mark.rules("27")
+def test_leadership_rests_while_all_disks_are_full() -> None:
     error = ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
     assert give_up(image([1, 2, 3]), 1, disk_full=True, full=(1, 2, 3)) == (error, [])
     assert give_up(image([1, 2]), 1, disk_full=True, full=(2,)) == (error, []), "3 has space, but is not in sync"
 
 
-def test_rule_27_a_follower_on_a_full_disk_leaves_the_isr_and_nothing_else_changes() -> None:
+@pytest.mark.rules("27")
+def test_a_follower_on_a_full_disk_leaves_the_isr_and_nothing_else_changes() -> None:
     error, [record] = give_up(image([1, 2, 3]), 3, disk_full=True, full=(1, 2, 3))
     assert (error, record.leader, record.leader_epoch, list(record.isr)) == (ErrorCode.NONE, 1, 4, [1, 2])
     assert give_up(image([1, 2]), 3, disk_full=True) == (ErrorCode.NONE, [])
@@ -159,7 +166,8 @@ def test_a_replica_that_failed_is_followed_by_one_on_a_full_disk_only_if_there_i
     assert record.leader == 1, "the failure of a follower does not replace the leader"
 
 
-def test_rule_46_a_lost_log_is_forgotten_and_the_last_copy_only_on_the_operators_word() -> None:
+@pytest.mark.rules("46")
+def test_a_lost_log_is_forgotten_and_the_last_copy_only_on_the_operators_word() -> None:
     error, [record] = give_up(image([1], elr=[2]), 2, log_lost=True)
     assert (error, record.leader, list(record.empty_replicas)) == (ErrorCode.NONE, 1, [2])
     assert not record.eligible_leader_replicas and not record.elections.last_known_elr
@@ -170,7 +178,8 @@ def test_rule_46_a_lost_log_is_forgotten_and_the_last_copy_only_on_the_operators
     assert (record.leader, list(record.eligible_leader_replicas), list(record.empty_replicas)) == (-1, [], [2])
 
 
-def test_rule_46_the_last_replica_in_sync_on_a_failed_disk_leaves_no_leader_and_is_remembered() -> None:
+@pytest.mark.rules("46")
+def test_the_last_replica_in_sync_on_a_failed_disk_leaves_no_leader_and_is_remembered() -> None:
     error, [record] = give_up(image([1]), 1, offline=True)
     assert (error, record.leader, list(record.elections.last_known_elr)) == (ErrorCode.NONE, -1, [1])
     assert not record.eligible_leader_replicas and not record.elections.deposed, "or it would not be waited for"

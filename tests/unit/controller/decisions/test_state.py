@@ -82,7 +82,8 @@ def test_the_first_controller_names_the_cluster() -> None:
     assert (cluster.image.cluster_id, cluster.image.controller_id) == (CLUSTER_ID, 2)
 
 
-def test_rule_48_a_cluster_takes_its_range_of_producer_ids_once() -> None:
+@pytest.mark.rules("48")
+def test_a_cluster_takes_its_range_of_producer_ids_once() -> None:
     cluster, starts = cluster_of(1), []
     for number in (2**21 - 1, 2**21 - 2):
         command = pb.AllocateProducerIdsCommand(
@@ -100,7 +101,8 @@ def test_a_malformed_cluster_id_is_refused(cluster_id: str) -> None:
     assert cluster.run(become_controller=command).response.error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_rule_11_a_controller_of_an_older_epoch_is_refused() -> None:
+@pytest.mark.rules("11")
+def test_a_controller_of_an_older_epoch_is_refused() -> None:
     cluster = cluster_of(1)
     cluster.become_controller(5, 2)
     assert cluster.become_controller(5, 1).error_code == ErrorCode.NOT_CONTROLLER
@@ -276,14 +278,16 @@ def test_the_empty_and_the_busy_state_come_back() -> None:
     check_round_trips(BUSY.state)
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("data", [b"", b"\xff\xff", b"\x08\x02", BUSY.state.snapshot()[:-1]])
-def test_rule_25_a_damaged_snapshot_is_an_error(data: bytes) -> None:
+def test_a_damaged_snapshot_is_an_error(data: bytes) -> None:
     with pytest.raises(StateError):
         ControllerState.restore(data)
 
 
+@pytest.mark.rules("25")
 @given(st.binary(max_size=100))
-def test_rule_25_other_bytes_are_no_snapshot(data: bytes) -> None:
+def test_other_bytes_are_no_snapshot(data: bytes) -> None:
     try:
         ControllerState.restore(data)
     except StateError:
@@ -293,7 +297,8 @@ def test_rule_25_other_bytes_are_no_snapshot(data: bytes) -> None:
 # --- producer ids --------------------------------------------------------------------------------------------------
 
 
-def test_t25_blocks_of_producer_ids_never_overlap() -> None:
+@pytest.mark.rules("T25")
+def test_blocks_of_producer_ids_never_overlap() -> None:
     cluster = cluster_of(1, 2)
     starts = []
     for broker in (1, 2, 1):

@@ -220,7 +220,8 @@ def test_a_topic_is_deleted_by_name_or_by_id() -> None:
     assert cluster.image.topics == {}
 
 
-def test_rule_1_a_topic_that_is_created_again_begins_above_the_epochs_of_the_deleted_one() -> None:
+@pytest.mark.rules("1")
+def test_a_topic_that_is_created_again_begins_above_the_epochs_of_the_deleted_one() -> None:
     """Consumers of the old topic then notice that its log has ended (KIP-320)."""
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1], [2]])

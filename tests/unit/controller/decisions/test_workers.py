@@ -26,8 +26,9 @@ def replicas_of(cluster: MetadataCluster, topic: str) -> list[tuple[BrokerId, ..
     return [partition.replicas for partition in cluster.image.topics[topic].partitions]
 
 
+@pytest.mark.rules("30")
 @pytest.mark.parametrize("counts", [{1: 4, 2: 4, 3: 4}, {1: 2, 2: 2, 3: 2, 4: 2}, {1: 3, 2: 1, 3: 2}])
-def test_rule_30_replicas_are_on_different_machines_and_spread_over_all_workers(counts: dict[int, int]) -> None:
+def test_replicas_are_on_different_machines_and_spread_over_all_workers(counts: dict[int, int]) -> None:
     cluster = with_workers(counts)
     assert not cluster.create_topic("t", 24, 3).error_code
     placed = replicas_of(cluster, "t")
@@ -57,7 +58,8 @@ def test_workers_do_not_count_for_the_replication_factor() -> None:
     assert len(cluster.partition("default").replicas) == cluster.image.node_count == 2
 
 
-def test_rule_30_nobody_can_assign_two_replicas_to_one_machine() -> None:
+@pytest.mark.rules("30")
+def test_nobody_can_assign_two_replicas_to_one_machine() -> None:
     cluster = with_workers({1: 3, 2: 1})
     cluster.create_topic("t", assignments=[[1, 2]])
     for outcome in (
@@ -69,7 +71,8 @@ def test_rule_30_nobody_can_assign_two_replicas_to_one_machine() -> None:
         assert "workers on one machine" in outcome.error_message
 
 
-def test_rule_30_two_workers_in_the_isr_keep_the_last_other_replica_eligible() -> None:
+@pytest.mark.rules("30")
+def test_two_workers_in_the_isr_keep_the_last_other_replica_eligible() -> None:
     cluster = with_workers({1: 2, 2: 1, 3: 1})
     cluster.create_topic("t", assignments=[[1, 2, 3]], min_insync_replicas="2")
     cluster.fence(3)

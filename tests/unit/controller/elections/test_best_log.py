@@ -26,6 +26,7 @@ PARTITION = PartitionImage(
 )
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize(
     "shortened",
     [
@@ -34,7 +35,7 @@ PARTITION = PartitionImage(
         pytest.param(log_of(29, {1: 20}, start=20), id="old records deleted"),
     ],
 )
-def test_rule_37_a_log_that_has_removed_the_disputed_records_does_not_speak_for_a_stale_one(
+def test_a_log_that_has_removed_the_disputed_records_does_not_speak_for_a_stale_one(
     shortened: ReplicaLog,
 ) -> None:
     logs = {STALE: log_of(8), COMPLETE: log_of(29, {1: 0}), SHORTENED: shortened}
@@ -44,7 +45,8 @@ def test_rule_37_a_log_that_has_removed_the_disputed_records_does_not_speak_for_
         assert best.tip == (1, 29)
 
 
-def test_rule_37_of_three_branches_one_does_not_speak_for_the_other_that_it_is_further_from() -> None:
+@pytest.mark.rules("37")
+def test_of_three_branches_one_does_not_speak_for_the_other_that_it_is_further_from() -> None:
     logs = {
         STALE: log_of(26, {0: 0, 2: 9, 3: 12}),
         COMPLETE: log_of(9, {1: 1, 4: 4}, start=1, hw=2),
@@ -56,7 +58,8 @@ def test_rule_37_of_three_branches_one_does_not_speak_for_the_other_that_it_is_f
         assert best.tip == (5, 3)
 
 
-def test_rule_37_a_log_that_has_deleted_all_its_records_does_not_stand_for_one_that_still_has_them() -> None:
+@pytest.mark.rules("37")
+def test_a_log_that_has_deleted_all_its_records_does_not_stand_for_one_that_still_has_them() -> None:
     logs = {STALE: log_of(9, {1: 0, 6: 6}), COMPLETE: log_of(1, {5: 0}, hw=1), SHORTENED: log_of(1, {5: 1}, start=1)}
     for order in permutations(logs):
         best = best_log(PARTITION, {replica: DescribedLog.from_message(logs[replica]) for replica in order})
@@ -64,7 +67,8 @@ def test_rule_37_a_log_that_has_deleted_all_its_records_does_not_stand_for_one_t
         assert best.tip == (5, 1)
 
 
-def test_rule_37_a_newer_epoch_on_a_replica_that_may_be_an_old_copy_does_not_beat_an_eligible_one() -> None:
+@pytest.mark.rules("37")
+def test_a_newer_epoch_on_a_replica_that_may_be_an_old_copy_does_not_beat_an_eligible_one() -> None:
     evidence = ElectionEvidence(last_known_elr=(STALE,))
     partition = replace(PARTITION, eligible_leader_replicas=(COMPLETE,), evidence=evidence)
     logs = {STALE: log_of(18, {8: 0, 9: 16}, hw=13), COMPLETE: log_of(18, {8: 0}, hw=13)}

@@ -79,9 +79,10 @@ class Scene(ComparedLogs):
 # --- after a restart ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("order", list(permutations((1, 2, 3))))
 @pytest.mark.parametrize("is_clean", [True, False])
-def test_rule_37_the_longest_log_leads_in_any_order_of_starts(order: Sequence[int], is_clean: bool) -> None:
+def test_the_longest_log_leads_in_any_order_of_starts(order: Sequence[int], is_clean: bool) -> None:
     logs = {1: log_of(5_000, hw=3_000), 2: log_of(4_800, hw=3_000), 3: log_of(4_000, hw=3_000)}
     scene = Scene().stop(1, 2, 3)
     for broker_id in order:
@@ -95,7 +96,8 @@ def test_rule_37_the_longest_log_leads_in_any_order_of_starts(order: Sequence[in
     assert scene.problems.event_counts[ProblemKind.BEST_LOG_ELECTED] == (not is_clean)
 
 
-def test_rule_37_equal_logs_are_in_sync_under_their_preferred_leaders_after_one_command() -> None:
+@pytest.mark.rules("37")
+def test_equal_logs_are_in_sync_under_their_preferred_leaders_after_one_command() -> None:
     scene = Scene()
     scene.cluster.create_topic("b", 30, 3)
     before = scene.stop(1, 2, 3).cluster.image.end_offset
@@ -107,8 +109,9 @@ def test_rule_37_equal_logs_are_in_sync_under_their_preferred_leaders_after_one_
     assert not scene.problems.event_counts
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize(("deleted_below", "leader"), [(5, 2), (0, 1)])
-def test_rule_37_an_old_copy_does_not_bring_back_records_that_were_deleted(deleted_below: int, leader: int) -> None:
+def test_an_old_copy_does_not_bring_back_records_that_were_deleted(deleted_below: int, leader: int) -> None:
     """A log start that nothing explains may be a loss, and gives no such precedence."""
     later = log_of(9, hw=9, start=5)
     later.deleted_below = deleted_below
@@ -118,7 +121,8 @@ def test_rule_37_an_old_copy_does_not_bring_back_records_that_were_deleted(delet
     assert scene.state == (leader, [1, 2, 3])
 
 
-def test_rule_37_a_replica_that_is_presumed_complete_leads_after_the_grace() -> None:
+@pytest.mark.rules("37")
+def test_a_replica_that_is_presumed_complete_leads_after_the_grace() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({2: log_of(9)})
     scene.wait(GRACE_MS - 1)
@@ -149,7 +153,8 @@ def test_nothing_is_compared_for_one_replica_or_for_one_that_has_kept_running() 
     assert scene.cluster.partition("single").leader == 1
 
 
-def test_rule_37_without_a_complete_replica_a_missing_one_is_waited_for_and_named() -> None:
+@pytest.mark.rules("37")
+def test_without_a_complete_replica_a_missing_one_is_waited_for_and_named() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({2: log_of(8), 3: log_of(7)}, is_clean=False)
     scene.wait(TIMEOUT_MS - 1)
@@ -174,10 +179,11 @@ def after_power_failure(order: Sequence[int], *, is_fenced_first: bool, minimum:
     return scene
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("order", list(permutations((1, 2, 3))))
 @pytest.mark.parametrize("is_fenced_first", [False, True])
 @pytest.mark.parametrize("minimum", ["1", "2", "3"])
-def test_rule_37_after_a_power_failure_a_dead_machine_is_waited_for_until_the_time_out(
+def test_after_a_power_failure_a_dead_machine_is_waited_for_until_the_time_out(
     order: Sequence[int], is_fenced_first: bool, minimum: str
 ) -> None:
     scene, survivors = after_power_failure(order, is_fenced_first=is_fenced_first, minimum=minimum), sorted(order[:2])
@@ -191,8 +197,9 @@ def test_rule_37_after_a_power_failure_a_dead_machine_is_waited_for_until_the_ti
     assert (partition.lossy_leader_epoch, partition.unclean_leader_epoch) == (partition.leader_epoch, -1)
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("leader_hw", [5, 7], ids=["nothing was written since", "other records were committed"])
-def test_rule_37_a_dead_machine_that_returns_with_more_records_keeps_them(leader_hw: int) -> None:
+def test_a_dead_machine_that_returns_with_more_records_keeps_them(leader_hw: int) -> None:
     scene, late = after_power_failure((1, 2, 3), is_fenced_first=False), log_of(9, hw=3)
     scene.wait(TIMEOUT_MS)
     scene.start({3: late}, is_clean=False)
@@ -215,8 +222,9 @@ def test_records_are_in_doubt_also_for_the_next_controller_until_the_replica_is_
         assert scene.kinds == []
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("reason", ["it went on alone", "it was shut down", "the others were only killed"])
-def test_rule_37_the_last_replica_in_sync_is_waited_for_if_not_all_have_lost_power(reason: str) -> None:
+def test_the_last_replica_in_sync_is_waited_for_if_not_all_have_lost_power(reason: str) -> None:
     scene = Scene(min_insync_replicas="2" if reason == "it was shut down" else "1")
     scene.wait(0)
     scene.stop(1, 2)
@@ -230,8 +238,9 @@ def test_rule_37_the_last_replica_in_sync_is_waited_for_if_not_all_have_lost_pow
     assert "Start broker 3" in scene.status
 
 
+@pytest.mark.rules("47")
 @pytest.mark.parametrize("is_clean", [False, True])
-def test_rule_47_a_power_failure_is_noted_also_if_all_replicas_come_back(is_clean: bool) -> None:
+def test_a_power_failure_is_noted_also_if_all_replicas_come_back(is_clean: bool) -> None:
     scene = Scene()
     scene.cluster.create_topic("single", assignments=[[1]])
     scene.stop(1, 2, 3).start(dict.fromkeys((1, 2, 3), log_of(5)), is_clean=is_clean)
@@ -239,7 +248,8 @@ def test_rule_47_a_power_failure_is_noted_also_if_all_replicas_come_back(is_clea
         assert (partition.leader, partition.lossy_leader_epoch > 0) == (1, not is_clean)
 
 
-def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_complete() -> None:
+@pytest.mark.rules("37")
+def test_an_eligible_replica_is_waited_for_if_the_others_are_not_complete() -> None:
     """Broker 2 has an old copy, which the high watermark of broker 1 gives away."""
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(7, hw=6)})
@@ -251,7 +261,8 @@ def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_complet
     assert scene.state == (3, [3])
 
 
-def test_rule_37_without_a_complete_replica_one_that_is_still_stopping_is_waited_for() -> None:
+@pytest.mark.rules("37")
+def test_without_a_complete_replica_one_that_is_still_stopping_is_waited_for() -> None:
     """The controllers have stopped before they could fence it."""
     scene = Scene(**{"min.insync.replicas": "1"}).stop(1)
     scene.cluster.shut_down(3)
@@ -263,7 +274,8 @@ def test_rule_37_without_a_complete_replica_one_that_is_still_stopping_is_waited
     assert scene.state == (3, [3])
 
 
-def test_rule_37_the_high_watermark_of_a_log_that_has_lost_its_end_gives_an_old_copy_away() -> None:
+@pytest.mark.rules("37")
+def test_the_high_watermark_of_a_log_that_has_lost_its_end_gives_an_old_copy_away() -> None:
     scene, short = Scene().stop(1, 2, 3), log_of(5, hw=5)
     short.missing_up_to = 9
     scene.start({1: short}, is_clean=False)
@@ -284,7 +296,8 @@ def test_a_better_log_that_has_answered_and_died_is_waited_for() -> None:
     assert "Start broker 1" in scene.status
 
 
-def test_rule_37_wiped_replicas_have_nothing_to_say() -> None:
+@pytest.mark.rules("37")
+def test_wiped_replicas_have_nothing_to_say() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({2: log_of(0), 3: log_of(0)}, wiped=True)
     scene.wait(10 * TIMEOUT_MS)
@@ -314,8 +327,9 @@ def test_a_description_ends_with_its_process_and_with_its_leader_epoch() -> None
     assert scene.state == (None, [])
 
 
+@pytest.mark.rules("11")
 @pytest.mark.parametrize("restarted", [1, 3])
-def test_rule_11_an_election_is_void_if_a_broker_has_registered_since_the_comparison(restarted: int) -> None:
+def test_an_election_is_void_if_a_broker_has_registered_since_the_comparison(restarted: int) -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(9), 2: log_of(9), 3: log_of(9)})
     proposed = scene.cluster.last_command.elect_by_logs
@@ -348,6 +362,7 @@ STALE = log_of(11, {0: 0, 1: 8}, hw=8)
 """The leader of epoch 1 wrote three records that nobody copied."""
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize(
     ("logs", "is_clean"),
     [
@@ -357,7 +372,7 @@ STALE = log_of(11, {0: 0, 1: 8}, hw=8)
         pytest.param({2: log_of(10, hw=8), 3: log_of(4)}, True, id="the ELR"),
     ],
 )
-def test_rule_37_figure_8_a_newer_epoch_does_not_win_over_committed_records(
+def test_figure_8_a_newer_epoch_does_not_win_over_committed_records(
     logs: Mapping[int, pb.ReplicaLog], is_clean: bool
 ) -> None:
     """The leader of epoch 2 has committed offsets 8 and 9, of epoch 0, without writing anything."""
@@ -367,12 +382,14 @@ def test_rule_37_figure_8_a_newer_epoch_does_not_win_over_committed_records(
     assert not scene.must_keep(1)
 
 
-def test_rule_37_an_old_copy_with_a_tail_of_its_own_does_not_win_over_committed_records() -> None:
+@pytest.mark.rules("37")
+def test_an_old_copy_with_a_tail_of_its_own_does_not_win_over_committed_records() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(50, {0: 0, 2: 8}, hw=40), 2: STALE, 3: log_of(3)})
     assert scene.state == (1, [1])
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize(
     "logs",
     [
@@ -382,7 +399,7 @@ def test_rule_37_an_old_copy_with_a_tail_of_its_own_does_not_win_over_committed_
     ],
 )
 @pytest.mark.parametrize("side", [1, 2])
-def test_rule_37_where_it_cannot_tell_the_partition_waits_until_the_operator_chooses(
+def test_where_it_cannot_tell_the_partition_waits_until_the_operator_chooses(
     logs: Mapping[int, pb.ReplicaLog], side: int
 ) -> None:
     scene = Scene().stop(1, 2, 3)
@@ -400,8 +417,9 @@ def test_rule_37_where_it_cannot_tell_the_partition_waits_until_the_operator_cho
 # --- unclean elections -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("is_configured", [False, True])
-def test_rule_37_an_unclean_election_takes_the_best_log(is_configured: bool) -> None:
+def test_an_unclean_election_takes_the_best_log(is_configured: bool) -> None:
     scene = Scene(min_insync_replicas="1", unclean_leader_election_enable=str(is_configured).lower())
     scene.cluster.alter_isr("a", 0, [1])
     scene.stop(1).answer({2: log_of(5), 3: log_of(7)})
@@ -432,7 +450,8 @@ def test_an_unclean_election_during_the_grace_gives_nothing_up(has_answered: boo
     assert scene.must_keep(3)
 
 
-def test_rule_37_an_unclean_election_gives_nothing_up_if_an_eligible_replica_has_come_since_its_proposal() -> None:
+@pytest.mark.rules("37")
+def test_an_unclean_election_gives_nothing_up_if_an_eligible_replica_has_come_since_its_proposal() -> None:
     scene = Scene(min_insync_replicas="1")
     cluster, recovery = scene.cluster, scene.recovery
     cluster.alter_isr("a", 0, [1])
@@ -481,9 +500,10 @@ def led_by_short_logs(*short: int, is_clean: bool = True) -> tuple[Scene, int]:
     return scene, scene.cluster.partition("a").leader_epoch
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("high_watermark", [9, 3], ids=["committed", "old high watermark"])
 @pytest.mark.parametrize(("short", "end"), [((2,), 5), ((2,), 12), ((2, 3), 5)])
-def test_rule_37_a_late_longer_log_wins_while_the_leader_has_committed_nothing(
+def test_a_late_longer_log_wins_while_the_leader_has_committed_nothing(
     short: Sequence[int], end: int, high_watermark: int
 ) -> None:
     """Too few were in sync, or nothing was appended."""
@@ -497,7 +517,8 @@ def test_rule_37_a_late_longer_log_wins_while_the_leader_has_committed_nothing(
     assert not any(map(scene.must_keep, (1, *short)))
 
 
-def test_rule_37_a_last_leader_that_lacks_its_own_records_is_not_presumed_complete() -> None:
+@pytest.mark.rules("37")
+def test_a_last_leader_that_lacks_its_own_records_is_not_presumed_complete() -> None:
     scene = Scene().stop(3, 2, 1)
     scene.start({1: log_of(5), 3: log_of(7)})
     scene.wait(10 * TIMEOUT_MS)
@@ -505,8 +526,9 @@ def test_rule_37_a_last_leader_that_lacks_its_own_records_is_not_presumed_comple
     assert "Start broker 2" in scene.status
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("minimum", ["1", "2"])
-def test_rule_37_a_late_replica_does_not_yield_records_that_the_leader_has_appended_and_lost(minimum: str) -> None:
+def test_a_late_replica_does_not_yield_records_that_the_leader_has_appended_and_lost(minimum: str) -> None:
     """No high watermark shows that they are committed. But broker 1 must be an old copy, so they may be."""
     scene = Scene(min_insync_replicas=minimum).stop(3, 2, 1)
     scene.start({1: log_of(5), 3: log_of(5)})
@@ -535,9 +557,10 @@ def test_a_lower_minimum_ends_the_certainty_that_nothing_was_committed() -> None
     assert scene.state == (2, [2])
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("leader_hw", [5, 7], ids=["not known to be committed", "committed"])
 @pytest.mark.parametrize("side", [1, 2])
-def test_rule_37_a_conflict_stands_until_the_operator_chooses_a_side(leader_hw: int, side: int) -> None:
+def test_a_conflict_stands_until_the_operator_chooses_a_side(leader_hw: int, side: int) -> None:
     scene, epoch = led_by_short_logs(2, 3)
     late, led = log_of(9, hw=9), log_of(7, {0: 0, epoch: 5}, hw=leader_hw)
     scene.refuse(1, late, 5, leader_hw=leader_hw)
@@ -580,8 +603,9 @@ def cut_off_leader(scene: Scene) -> None:
     scene.probed(3, reachable=[2], unreachable=[1])
 
 
+@pytest.mark.rules("38")
 @pytest.mark.parametrize(("minimum", "isr"), [("2", [1]), ("2", [1, 2, 3]), ("1", [1, 2, 3])])
-def test_rule_38_a_leader_that_no_follower_reaches_gives_way_and_stays_away(minimum: str, isr: list[int]) -> None:
+def test_a_leader_that_no_follower_reaches_gives_way_and_stays_away(minimum: str, isr: list[int]) -> None:
     scene = Scene(min_insync_replicas=minimum)
     scene.cluster.alter_isr("a", 0, isr)
     cut_off_leader(scene)
@@ -598,14 +622,16 @@ def test_rule_38_a_leader_that_no_follower_reaches_gives_way_and_stays_away(mini
     assert (scene.status, scene.recovery.unreachable_brokers) == ("", frozenset())
 
 
-def test_rule_38_a_leader_stays_if_it_has_committed_records_alone() -> None:
+@pytest.mark.rules("38")
+def test_a_leader_stays_if_it_has_committed_records_alone() -> None:
     scene = Scene(min_insync_replicas="1")
     scene.cluster.alter_isr("a", 0, [1])
     cut_off_leader(scene)
     assert scene.commands == []
 
 
-def test_rule_38_a_leader_comes_back_for_good_if_the_followers_turn_out_to_be_short() -> None:
+@pytest.mark.rules("38")
+def test_a_leader_comes_back_for_good_if_the_followers_turn_out_to_be_short() -> None:
     scene = Scene()
     cut_off_leader(scene)
     scene.answer({1: log_of(12, hw=9), 2: log_of(5), 3: log_of(5)})
@@ -614,10 +640,11 @@ def test_rule_38_a_leader_comes_back_for_good_if_the_followers_turn_out_to_be_sh
     assert scene.commands == ["depose_leaders", "elect_by_logs"]
 
 
+@pytest.mark.rules("38")
 @pytest.mark.parametrize(
     "probes", [{2: ([3], [1])}, {2: ([], [1, 3]), 3: ([], [1, 2])}], ids=["one follower", "all are cut off"]
 )
-def test_rule_38_a_leader_stays_if_no_other_would_do_better(probes: Mapping[int, tuple[list[int], list[int]]]) -> None:
+def test_a_leader_stays_if_no_other_would_do_better(probes: Mapping[int, tuple[list[int], list[int]]]) -> None:
     scene = Scene()
     for broker_id, (reachable, unreachable) in probes.items():
         scene.probed(broker_id, reachable=reachable, unreachable=unreachable)

@@ -39,9 +39,10 @@ def _leader_with_snapshot() -> Node:
     return node
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("damage", DAMAGE)
 @pytest.mark.parametrize("name", FILES)
-def test_rule_25_a_running_controller_writes_a_damaged_file_again(name: str, damage: str) -> None:
+def test_a_running_controller_writes_a_damaged_file_again(name: str, damage: str) -> None:
     node = _leader_with_snapshot()
     assert node.core.repair_files() == []
     DAMAGE[damage](node.disk, name)
@@ -52,16 +53,18 @@ def test_rule_25_a_running_controller_writes_a_damaged_file_again(name: str, dam
     assert (again.log, again.core.term, again.core.voted_for) == (node.log, node.core.term, 0)
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("damage", DAMAGE)
 @pytest.mark.parametrize("name", FILES)
-def test_rule_25_a_start_refuses_each_damaged_file_and_says_what_to_do(name: str, damage: str) -> None:
+def test_a_start_refuses_each_damaged_file_and_says_what_to_do(name: str, damage: str) -> None:
     node = _leader_with_snapshot()
     DAMAGE[damage](node.disk, name)
     with pytest.raises(DataFolderError, match=f"(?s){name}.*readmit.*klamm recover"):
         Node(disk=node.disk)
 
 
-def test_rule_25_a_damaged_snapshot_file_does_not_keep_the_leader_from_sending_it() -> None:
+@pytest.mark.rules("25")
+def test_a_damaged_snapshot_file_does_not_keep_the_leader_from_sending_it() -> None:
     node = _leader_with_snapshot()
     DAMAGE["flipped"](node.disk, SnapshotStore.FILE_NAME)
     sent = node.receive(2, next_node_index=NextNodeIndex(term=node.core.term, next_node_index=2, reset=True))
@@ -70,7 +73,8 @@ def test_rule_25_a_damaged_snapshot_file_does_not_keep_the_leader_from_sending_i
     assert node.core.is_file_check_due
 
 
-def test_rule_25_readmit_helps_with_a_damaged_file_of_first_users() -> None:
+@pytest.mark.rules("25")
+def test_readmit_helps_with_a_damaged_file_of_first_users() -> None:
     disk = Node().disk
     disk.replace(FOLDER / FIRST_USERS, b"users=x\n")
     with pytest.raises(DataFolderError, match="readmit"):
@@ -79,7 +83,8 @@ def test_rule_25_readmit_helps_with_a_damaged_file_of_first_users() -> None:
     assert read_users(FOLDER, disk) == ()
 
 
-def test_rule_43_a_follower_that_is_back_as_an_old_copy_does_not_count_for_what_it_has_lost() -> None:
+@pytest.mark.rules("43")
+def test_a_follower_that_is_back_as_an_old_copy_does_not_count_for_what_it_has_lost() -> None:
     node = Node(nodes=5)
     node.lead()
     committed = node.core.commit_index

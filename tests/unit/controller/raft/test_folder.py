@@ -58,15 +58,17 @@ def test_a_formatted_folder_is_opened_and_becomes_a_members() -> None:
     assert folder.properties.quorum_id == "q"
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("name", ["metadata.journal", "quorum-state"])
-def test_rule_25_a_member_whose_file_is_gone_does_not_start_as_empty(name: str) -> None:
+def test_a_member_whose_file_is_gone_does_not_start_as_empty(name: str) -> None:
     disk = member()
     disk.move(FOLDER / name, Path("/elsewhere") / name)
     with pytest.raises(DataFolderError, match=rf"{name}: the .* is missing.*readmit"):
         open_folder(disk)
 
 
-def test_rule_25_a_missing_snapshot_is_noticed_by_the_journal() -> None:
+@pytest.mark.rules("25")
+def test_a_missing_snapshot_is_noticed_by_the_journal() -> None:
     network = QuorumWorld(3)
     for node_id in network.voters:
         network.start(node_id)

@@ -46,7 +46,8 @@ def depose(node: Node) -> None:
     assert any(message.HasField("vote_granted") for _, message in node.receive(1, request_vote=vote))
 
 
-def test_rule_31_the_transferee_is_brought_up_to_date_before_it_is_asked() -> None:
+@pytest.mark.rules("31")
+def test_the_transferee_is_brought_up_to_date_before_it_is_asked() -> None:
     node = Node()
     assert node.core.hand_over(()) is None  # it does not lead
     node.lead()
@@ -60,7 +61,8 @@ def test_rule_31_the_transferee_is_brought_up_to_date_before_it_is_asked() -> No
     assert node.core.role is RaftRole.LEADER  # until another has won
 
 
-def test_rule_31_appended_proposals_are_committed_before_the_transferee_is_asked() -> None:
+@pytest.mark.rules("31")
+def test_appended_proposals_are_committed_before_the_transferee_is_asked() -> None:
     node, results = Node(nodes=5), Results()
     node.lead()
     node.core.propose(b"x", results.append)
@@ -71,7 +73,8 @@ def test_rule_31_appended_proposals_are_committed_before_the_transferee_is_asked
     assert results == [b"done x"]
 
 
-def test_rule_31_held_proposals_are_refused_when_the_transferee_takes_over() -> None:
+@pytest.mark.rules("31")
+def test_held_proposals_are_refused_when_the_transferee_takes_over() -> None:
     node, results = handing_over(), Results()
     log = node.log
     node.core.propose(b"x", results.append)
@@ -82,14 +85,16 @@ def test_rule_31_held_proposals_are_refused_when_the_transferee_takes_over() -> 
     assert node.log == log
 
 
-def test_rule_31_held_proposals_are_refused_when_the_node_stops() -> None:
+@pytest.mark.rules("31")
+def test_held_proposals_are_refused_when_the_node_stops() -> None:
     node, results = handing_over(), Results()
     node.core.propose(b"x", results.append)
     node.core.close()
     assert [type(result) for result in results] == [NotRaftLeaderError]
 
 
-def test_rule_31_held_proposals_are_appended_in_order_after_an_election_timeout() -> None:
+@pytest.mark.rules("31")
+def test_held_proposals_are_appended_in_order_after_an_election_timeout() -> None:
     node, results = handing_over(), Results()
     proposals = [node.core.propose(command, results.append) for command in (b"x", b"abandoned", b"y")]
     node.core.abandon(proposals[1])
@@ -105,7 +110,8 @@ def test_rule_31_held_proposals_are_appended_in_order_after_an_election_timeout(
     assert [command for _, command in node.machine.applied] == ["x", "y", "z"]
 
 
-def test_rule_31_neither_a_learner_nor_a_change_of_voters_appends_during_a_transfer() -> None:
+@pytest.mark.rules("31")
+def test_neither_a_learner_nor_a_change_of_voters_appends_during_a_transfer() -> None:
     node, results = handing_over(), Results()
     log = node.log
     node.core.change_voters(VoterChange(Voter(NodeId(2)), removes=True, any_directory=True), results.append)

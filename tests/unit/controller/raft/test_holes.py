@@ -157,7 +157,8 @@ def test_row_03_a_torn_vote_stops_the_start(tmp_path: Path) -> None:
             Node(disk=node.disk)
 
 
-def test_row_03_rule_25_a_damaged_snapshot_stops_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.rules("25")
+def test_row_03_a_damaged_snapshot_stops_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     dump = tmp_path / "dump"
     dump.write_bytes(b"garbage")
     with caplog.at_level(logging.CRITICAL):

@@ -55,8 +55,9 @@ def test_what_was_synced_is_read_back() -> None:
     assert journal.term_at(142) is None
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("seed", range(150))
-def test_rule_25_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed: int) -> None:
+def test_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed: int) -> None:
     random = Random(seed)
     disk = MemoryDisk(random)
     journal = new_journal(disk)
@@ -119,8 +120,9 @@ def test_a_cut_end_takes_new_entries() -> None:
     assert reopen(disk) == opened[:]
 
 
+@pytest.mark.rules("25")
 @pytest.mark.slow
-def test_rule_25_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
+def test_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
     for _ in range(4):
@@ -135,7 +137,8 @@ def test_rule_25_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
             reopen(disk)
 
 
-def test_rule_25_damage_before_a_later_group_stops_the_start_even_past_the_noted_end() -> None:
+@pytest.mark.rules("25")
+def test_damage_before_a_later_group_stops_the_start_even_past_the_noted_end() -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 1)
@@ -154,8 +157,9 @@ def test_rule_25_damage_before_a_later_group_stops_the_start_even_past_the_noted
             reopen(disk)
 
 
+@pytest.mark.rules("25")
 @pytest.mark.parametrize("data", [b"", b"KLAMMRJ1", bytes(4096), b"\x80\x04pickle" * 100])
-def test_rule_25_a_file_that_is_no_journal_stops_the_start(data: bytes) -> None:
+def test_a_file_that_is_no_journal_stops_the_start(data: bytes) -> None:
     disk = MemoryDisk(Random(0))
     new_journal(disk)
     disk.replace(PATH, data)
@@ -163,7 +167,8 @@ def test_rule_25_a_file_that_is_no_journal_stops_the_start(data: bytes) -> None:
         reopen(disk)
 
 
-def test_rule_25_a_journal_without_entries_stops_the_start() -> None:
+@pytest.mark.rules("25")
+def test_a_journal_without_entries_stops_the_start() -> None:
     disk = MemoryDisk(Random(0))
     new_journal(disk)
     disk.replace(PATH, content(disk)[:HEADER_SIZE])
@@ -200,7 +205,8 @@ class RefusingDisk(MemoryDisk):
         return handle
 
 
-def test_rule_25_what_a_failed_sync_left_in_the_page_cache_is_written_again_before_it_counts() -> None:
+@pytest.mark.rules("25")
+def test_what_a_failed_sync_left_in_the_page_cache_is_written_again_before_it_counts() -> None:
     disk = RefusingDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 3)
@@ -217,7 +223,8 @@ def test_rule_25_what_a_failed_sync_left_in_the_page_cache_is_written_again_befo
     assert reopen(disk) == found
 
 
-def test_rule_25_a_cut_whose_sync_failed_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.rules("25")
+def test_a_cut_whose_sync_failed_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = RefusingDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 5)

@@ -77,8 +77,9 @@ class _DyingDisk(MemoryDisk):
         super().move(source, target)
 
 
+@pytest.mark.rules("43")
 @pytest.mark.slow
-def test_rule_43_a_recovery_that_is_interrupted_anywhere_can_be_repeated() -> None:
+def test_a_recovery_that_is_interrupted_anywhere_can_be_repeated() -> None:
     for operations in count():
         disk = _DyingDisk(Random(operations))
         folders = [_folder(disk, node_id) for node_id in VOTERS]

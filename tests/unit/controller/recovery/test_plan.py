@@ -76,7 +76,8 @@ def _replicas(image: MetadataImage, name: str) -> list[set[int]]:
     return [set(partition.replicas) for partition in image.topics[name].partitions]
 
 
-def test_rule_43_epochs_and_ids_go_past_all_that_the_logs_know() -> None:
+@pytest.mark.rules("43")
+def test_epochs_and_ids_go_past_all_that_the_logs_know() -> None:
     cluster = _cluster()
     brokers = _brokers(cluster, copy=False)
     brokers[0].logs[0].last_leader_epoch, brokers[0].logs[0].last_producer_id = 70_000, 5 * 10**9
@@ -128,8 +129,9 @@ def test_the_copy_of_a_broker_is_better_than_an_old_controller_that_went_on() ->
     assert image.topic_overrides("orders") == {"retention.ms": "-1"} and not image.recovery.unset_topics
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize("position", [True, False])
-def test_rule_43_what_was_made_or_moved_since_an_old_copy_is_adopted_and_deletes_nothing(position: bool) -> None:
+def test_what_was_made_or_moved_since_an_old_copy_is_adopted_and_deletes_nothing(position: bool) -> None:
     cluster = _cluster()
     cluster.create_topic("again", assignments=[[1, 2]], segment_ms="60000")
     old = cluster.state
@@ -225,8 +227,9 @@ def test_old_metadata_do_not_tell_which_replicas_were_in_sync() -> None:
     assert _holders(_plan(_brokers(cluster, copy=False), old)) == {1, 2, 3}
 
 
+@pytest.mark.rules("43")
 @pytest.mark.parametrize("is_in_doubt", [True, False])
-def test_rule_43_acls_in_doubt_deny_everything(is_in_doubt: bool) -> None:
+def test_acls_in_doubt_deny_everything(is_in_doubt: bool) -> None:
     brokers = _brokers(_cluster(), copy=not is_in_doubt)
     brokers[0].checks_acls = True
     admin = ScramCredential.of_password("admin", ScramMechanism.SCRAM_SHA_256, "secret", b"salt", 4096)

@@ -468,7 +468,8 @@ def _beat(group: ConsumerGroup, ticket: int, request: Any) -> list[Any]:
     return list(group.heartbeat(request, Ticket(ticket), 0))
 
 
-def test_rule_21_no_response_shows_what_is_not_committed() -> None:
+@pytest.mark.rules("21")
+def test_no_response_shows_what_is_not_committed() -> None:
     group = GroupUnderTest(FakeTopics({"t": 1})).group
     [append] = _beat(group, 1, join_request("a", "t"))
     assert isinstance(append, Append)

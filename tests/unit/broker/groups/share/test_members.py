@@ -178,7 +178,8 @@ def test_an_empty_group_keeps_its_id_until_it_is_deleted() -> None:
     run(scenario)
 
 
-def test_rule_21_no_member_hears_of_an_assignment_that_is_not_committed() -> None:
+@pytest.mark.rules("21")
+def test_no_member_hears_of_an_assignment_that_is_not_committed() -> None:
     async def scenario(world: World) -> None:
         world.log.auto = False
         beats = [asyncio.create_task(world.beat("a")) for _ in range(2)]

@@ -398,8 +398,9 @@ def test_a_leader_sends_no_request_to_the_coordinator_on_its_own_broker() -> Non
     run(scenario)
 
 
+@pytest.mark.rules("21")
 @pytest.mark.parametrize("hosts_the_leader", [False, True])
-def test_rule_21_nothing_is_answered_before_it_is_committed(hosts_the_leader: bool) -> None:
+def test_nothing_is_answered_before_it_is_committed(hosts_the_leader: bool) -> None:
     async def scenario(world: World) -> None:
         if hosts_the_leader:
             world.host_the_leader()

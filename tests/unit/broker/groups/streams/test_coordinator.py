@@ -127,7 +127,8 @@ def test_missing_internal_topics_are_created_for_the_client_and_it_hears_why_tha
     run(scenario, {"in": 2})
 
 
-def test_k6_an_empty_group_changes_its_type_both_ways_and_keeps_its_offsets() -> None:
+@pytest.mark.rules("K6")
+def test_an_empty_group_changes_its_type_both_ways_and_keeps_its_offsets() -> None:
     async def scenario(test: CoordinatorUnderTest) -> None:
         groups = test.coordinator
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tracemalloc
 
+import pytest
 from harness.consumer_groups import REBALANCE_TIMEOUT_MS
 from harness.streams_groups import StreamsGroupUnderTest, all_topics, join_request, tasks, word_count
 from klamm.broker.groups.group_request import GroupState
@@ -59,7 +60,8 @@ def test_members_that_join_within_the_initial_delay_get_their_tasks_together() -
     assert [test.beat(one, 1).tasks for one in "ab"] == [tasks("0_0 1_0"), tasks("0_1 1_1")]
 
 
-def test_k1_a_task_moves_after_its_owner_has_reported_it_gone_and_a_slow_owner_is_fenced() -> None:
+@pytest.mark.rules("K1")
+def test_a_task_moves_after_its_owner_has_reported_it_gone_and_a_slow_owner_is_fenced() -> None:
     test = StreamsGroupUnderTest(all_topics(2))
     test.join("a")
     assert test.join("b").tasks == NO_TASKS
@@ -141,7 +143,8 @@ def test_the_previous_epoch_gets_the_lost_response_again_and_any_other_is_fenced
     }
 
 
-def test_k1_a_member_that_is_still_starting_the_tasks_of_its_join_has_not_given_them_up() -> None:
+@pytest.mark.rules("K1")
+def test_a_member_that_is_still_starting_the_tasks_of_its_join_has_not_given_them_up() -> None:
     """Kafka Streams reports its tasks in the first heartbeat after a join, also while its thread creates them."""
     test, kept = StreamsGroupUnderTest(all_topics(2)), tasks("0_0 1_0")
     assert test.join("a").tasks == ALL

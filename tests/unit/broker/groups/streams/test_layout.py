@@ -42,6 +42,7 @@ def test_internal_topics_get_the_partition_counts_of_kafka_streams(topology: Top
     assert {topic.name: topic.partitions for topic in layout.missing} == wanted
 
 
+@pytest.mark.rules("K4")
 @pytest.mark.parametrize(
     ("topology", "counts", "code", "words"),
     [
@@ -52,7 +53,7 @@ def test_internal_topics_get_the_partition_counts_of_kafka_streams(topology: Top
         (word_count(), {"in": 2, "store": 2}, StatusCode.MISSING_INTERNAL_TOPICS, "missing: shuffle"),
     ],
 )
-def test_k4_there_are_no_tasks_while_a_topic_is_missing_or_wrong(
+def test_there_are_no_tasks_while_a_topic_is_missing_or_wrong(
     topology: Topology, counts: dict[str, int], code: StatusCode, words: str
 ) -> None:
     layout = lay_out(topology, FakeTopics(counts))

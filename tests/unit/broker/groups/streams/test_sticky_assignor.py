@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from harness.streams_groups import tasks
 from klamm.broker.groups.streams.sticky_assignor import AssignorMember, assign
 from klamm.broker.groups.streams.topology import NO_TASKS, TaskId
@@ -16,7 +17,8 @@ def test_a_new_member_gets_its_share_of_tasks_with_and_without_state_and_no_othe
     assert assigned == {"a": tasks("0_0 0_1 1_0 1_1", "1_2 1_3"), "b": tasks("0_2 0_3 1_2 1_3", "1_0 1_1")}
 
 
-def test_k7_an_owner_gives_up_the_tasks_whose_state_the_new_member_has() -> None:
+@pytest.mark.rules("K7")
+def test_an_owner_gives_up_the_tasks_whose_state_the_new_member_has() -> None:
     back = AssignorMember("b", NO_TASKS, {TaskId("1", 0): 5, TaskId("1", 2): 5})
     assigned = assign({"a": AssignorMember("a", tasks("1_0 1_1 1_2 1_3"), {}), "b": back}, STATEFUL, [], 0)
     assert assigned["b"] == tasks("1_0 1_2")

@@ -244,8 +244,9 @@ def test_txn_offset_commit_of_producers_that_do_not_expect_to_hear_of_loading(
     assert [each.error_code for each in response.topics[0].partitions] == [expected] * 2
 
 
+@pytest.mark.rules("T26")
 @pytest.mark.parametrize("version", versions_of("txn_offset_commit"))
-def test_t26_a_producer_whose_transaction_took_too_long_hears_that_its_epoch_is_outdated(version: int) -> None:
+def test_a_producer_whose_transaction_took_too_long_hears_that_its_epoch_is_outdated(version: int) -> None:
     made, _ = handlers(commit=[ErrorCode.INVALID_PRODUCER_EPOCH] * 2)
     response = made.ask("txn_offset_commit", version, **commit_values(made, 10 if version >= 6 else 8, "a"))
     assert [each.error_code for each in response.topics[0].partitions] == [ErrorCode.INVALID_PRODUCER_EPOCH] * 2

@@ -355,8 +355,9 @@ def test_a_single_batch_gets_the_same_answer_as_one_among_others(tmp_path: Path,
     run(tmp_path, test)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize("version", [12, 13])
-def test_rule_17_nothing_overtakes_a_batch_that_came_before_the_topic_was_known(tmp_path: Path, version: int) -> None:
+def test_nothing_overtakes_a_batch_that_came_before_the_topic_was_known(tmp_path: Path, version: int) -> None:
     async def test(broker: OneBroker, client: KafkaClient) -> None:
         known = broker.cluster.image
         object.__setattr__(broker.context.admin, "image", lambda: known)

@@ -203,8 +203,9 @@ async def test_records_come_back_together_after_an_orderly_close_and_halved_afte
         assert acquired(await other.fetch((0, 2, (1,)))) == [(3, 3, 3)]
 
 
+@pytest.mark.rules("S9")
 @with_share_leader()
-async def test_s9_a_connection_that_the_broker_closes_costs_no_attempt(it: ShareLeader) -> None:
+async def test_a_connection_that_the_broker_closes_costs_no_attempt(it: ShareLeader) -> None:
     async with listening(it) as served:
         await it.fill(1)
         async with member_of(it, served) as member:
@@ -330,6 +331,7 @@ async def test_a_new_session_does_not_end_that_of_another_client(it: ShareLeader
     assert not owner.is_closed
 
 
+@pytest.mark.buffers("share_sessions")
 @with_share_leader()
 async def test_one_user_cannot_take_all_share_sessions(it: ShareLeader) -> None:
     it.share_manager.sessions.limit = 20
@@ -340,6 +342,7 @@ async def test_one_user_cannot_take_all_share_sessions(it: ShareLeader) -> None:
         assert it.share_manager.sessions.held_by("127.0.0.1") == 1
 
 
+@pytest.mark.buffers("share_session_partitions")
 @with_share_leader()
 async def test_the_share_sessions_of_a_user_have_only_so_many_partitions(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as first, served.client() as client:

@@ -121,8 +121,9 @@ def test_the_end_of_a_transaction(version: int) -> None:
     assert made.ask("end_txn", version, **request).error_code.value == (90 if version >= 2 else 47)
 
 
+@pytest.mark.rules("T26")
 @pytest.mark.parametrize("version", versions_of("end_txn"))
-def test_t26_a_commit_after_the_time_out_fences_the_producer(version: int) -> None:
+def test_a_commit_after_the_time_out_fences_the_producer(version: int) -> None:
     """Kafka Streams 4.3 stops for good after TRANSACTION_ABORTABLE, and makes a new producer after PRODUCER_FENCED."""
     made, _ = handlers(ProducerResult(ErrorCode.TRANSACTION_ABORTABLE))
     request = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2, "committed": True}

@@ -220,7 +220,8 @@ def test_tombstones_go_when_delete_retention_has_passed_since_their_first_cleani
     assert [r.value for r in records(disk.log) if r.key == b"key"] == []
 
 
-def test_rule_42_a_clock_in_doubt_neither_begins_nor_ends_the_time_of_a_tombstone() -> None:
+@pytest.mark.rules("42")
+def test_a_clock_in_doubt_neither_begins_nor_ends_the_time_of_a_tombstone() -> None:
     disk = CleanedDisk(config=replace(COMPACTED, delete_retention_ms=DAY_MS))
     clock = disk.manager.cleaner._clock = ConfirmedClock(disk.clock)
 
@@ -242,7 +243,8 @@ def test_rule_42_a_clock_in_doubt_neither_begins_nor_ends_the_time_of_a_tombston
     assert not stays(is_confirmed=True, jump_ms=0)
 
 
-def test_rule_17_a_retry_is_distinguished_from_a_new_batch_after_cleaning_and_restart() -> None:
+@pytest.mark.rules("17")
+def test_a_retry_is_distinguished_from_a_new_batch_after_cleaning_and_restart() -> None:
     disk = CleanedDisk()
     for sequence in range(8):
         append_keyed(disk.log, (b"key", b"%d" % sequence), producer_id=5, sequence=sequence)
@@ -300,7 +302,8 @@ def test_producers_that_are_forgotten_leave_no_batch() -> None:
     assert shape(disk.log)[0][0] > 0
 
 
-def test_rule_17_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
+@pytest.mark.rules("17")
+def test_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"), producer_id=5, sequence=0)
     for now in (1, 2):
@@ -488,7 +491,8 @@ def test_a_new_topic_of_the_same_name_is_not_clean() -> None:
 # -- failures
 
 
-def test_rule_39_compaction_records_damage_once_and_waits_for_its_repair(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.rules("39")
+def test_compaction_records_damage_once_and_waits_for_its_repair(caplog: pytest.LogCaptureFixture) -> None:
     disk = filled()
     disk.flush()
     path = next(iter(disk.log.segments)).path
@@ -578,11 +582,12 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
     return disk.disk, disk.clock, before
 
 
+@pytest.mark.rules("18")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power cut", "another power cut"]
 )
-def test_rule_18_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(power: bool, seed: int) -> None:
+def test_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(power: bool, seed: int) -> None:
     original, clock, before = prepared(seed)
     last = {record.key: record.value for record in before}
     expected = {key: value for key, value in last.items() if value is not None}

@@ -54,7 +54,8 @@ def test_a_swap_that_fails_in_its_last_step_marks_the_log_as_failed(skip: int) -
     assert table(again.log) == expected
 
 
-def test_rule_40_a_folder_that_is_deleted_before_a_swap_does_not_fail_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.rules("40")
+def test_a_folder_that_is_deleted_before_a_swap_does_not_fail_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = CleanedDisk()
     fill(disk.log)
     disk.flush()

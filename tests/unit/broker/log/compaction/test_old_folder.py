@@ -17,8 +17,9 @@ def stopped(disk: CleanedDisk) -> dict[str, bytes]:
     return {path: data for path, data in disk.disk.contents().items() if path.startswith(f"{DIRECTORY}/")}
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("copy", ["uncompacted", "compacted", "only segments", "shorter"])
-def test_rule_41_a_deleted_key_does_not_outlast_its_tombstone_in_an_old_folder(copy: str) -> None:
+def test_a_deleted_key_does_not_outlast_its_tombstone_in_an_old_folder(copy: str) -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"deleted", b"value"))
     fill(disk)

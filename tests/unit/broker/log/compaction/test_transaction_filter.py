@@ -124,8 +124,9 @@ def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_no
     assert log.compaction.is_complete_below(log.compaction.cleaned_to) is is_marker_cleaned
 
 
+@pytest.mark.rules("T19")
 @pytest.mark.parametrize("commits", [True, False])
-def test_t19_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: bool) -> None:
+def test_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: bool) -> None:
     """KAFKA-8522, KIP-534."""
     disk = CleanedDisk(config=replace(SMALL, delete_retention_ms=1_000))
     log = disk.log
@@ -156,7 +157,8 @@ def test_t19_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: 
     assert markers(log) == []
 
 
-def test_t19_a_marker_stays_as_long_as_an_empty_batch_of_its_transaction() -> None:
+@pytest.mark.rules("T19")
+def test_a_marker_stays_as_long_as_an_empty_batch_of_its_transaction() -> None:
     """Without it, the transaction would be open again after a restart."""
     disk = CleanedDisk(config=replace(SMALL, delete_retention_ms=0))
     log = disk.log
@@ -224,9 +226,10 @@ class Keyed:
             assert {each for each in latest.values() if each.offset >= offset} <= set(found)
 
 
+@pytest.mark.rules("T18")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
-def test_t18_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last_of_each_key(seed: int) -> None:
+def test_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last_of_each_key(seed: int) -> None:
     random = Random(seed)
     disk = CleanedDisk(config=replace(SMALL, delete_retention_ms=500))
     model = Keyed(disk, random)
@@ -256,9 +259,10 @@ def test_t18_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_
     assert again.log.last_stable_offset(again.log.log_end_offset) == again.log.log_end_offset
 
 
+@pytest.mark.rules("18")
 @pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
-def test_rule_18_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) -> None:
+def test_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) -> None:
     original = CleanedDisk(config=SMALL)
     model = Keyed(original, Random(5))
     for _ in range(14):

@@ -68,7 +68,8 @@ def test_a_single_directory_names_no_others() -> None:
     assert dirs.log_dir_id == dirs.managers[0].log_dir_id
 
 
-def test_rule_46_an_added_disk_changes_neither_the_id_nor_the_clean_stop() -> None:
+@pytest.mark.rules("46")
+def test_an_added_disk_changes_neither_the_id_nor_the_clean_stop() -> None:
     disk = used_disk()
     before = opened(disk.copy()).log_dir_id
     dirs = opened(disk, "/c", "/a", "/b")
@@ -80,8 +81,9 @@ def test_rule_46_an_added_disk_changes_neither_the_id_nor_the_clean_stop() -> No
     assert opened(disk, "/c").log_dir_id == before
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("how", ["emptied", "left out", "dead", "nameless"])
-def test_rule_46_a_missing_disk_is_remembered_until_nothing_waits_for_it(how: str) -> None:
+def test_a_missing_disk_is_remembered_until_nothing_waits_for_it(how: str) -> None:
     disk = used_disk()
     before, folders = opened(disk.copy()).log_dir_id, ("/b",) if how == "left out" else ()
     if how == "emptied":
@@ -103,7 +105,8 @@ def test_rule_46_a_missing_disk_is_remembered_until_nothing_waits_for_it(how: st
     assert opened(disk, *folders).missing == ["/a"] * has_failed
 
 
-def test_rule_46_a_disk_with_nothing_but_its_name_and_its_markers_counts_as_missing() -> None:
+@pytest.mark.rules("46")
+def test_a_disk_with_nothing_but_its_name_and_its_markers_counts_as_missing() -> None:
     disk = used_disk()
     disk.lose_folder("/a/t-0")
     for path in [path for path in disk.files if path.startswith("/a/") and path.endswith("checkpoint")]:
@@ -112,7 +115,8 @@ def test_rule_46_a_disk_with_nothing_but_its_name_and_its_markers_counts_as_miss
     assert (dirs.missing, dirs.previous_broker_epoch) == (["/a"], None)
 
 
-def test_rule_19_a_disk_that_was_away_makes_the_stop_unclean() -> None:
+@pytest.mark.rules("19")
+def test_a_disk_that_was_away_makes_the_stop_unclean() -> None:
     disk = used_disk()
     run(lambda: stop(registered(disk, "/b", epoch=2), 2))
     dirs = opened(disk)
@@ -134,7 +138,8 @@ def test_directories_that_do_not_belong_together_are_refused_and_unlocked() -> N
     assert disk.open_count == 0
 
 
-def test_rule_46_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
+@pytest.mark.rules("46")
+def test_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
     disk = used_disk()
     disk.move_folder("/a/t-0", "/b/t-0")
     cut = disk.copy()
@@ -151,14 +156,16 @@ def test_rule_46_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> Non
     assert (dirs.previous_broker_epoch, dirs.logs[KEY].missing_up_to) == (None, 12)
 
 
-def test_rule_19_a_log_without_any_checkpoint_is_not_reported_as_clean() -> None:
+@pytest.mark.rules("19")
+def test_a_log_without_any_checkpoint_is_not_reported_as_clean() -> None:
     disk = used_disk()
     disk.move_folder("/a/t-0", "/b/t-0")
     dirs = opened(disk, "/b")
     assert (dirs.logs[KEY].log_end_offset, dirs.previous_broker_epoch) == (12, None)
 
 
-def test_rule_40_a_deleted_folder_is_missed_wherever_its_log_begins_again() -> None:
+@pytest.mark.rules("40")
+def test_a_deleted_folder_is_missed_wherever_its_log_begins_again() -> None:
     disk = used_disk()
     disk.lose_folder("/a/t-0")
     dirs = opened(disk)
@@ -168,8 +175,9 @@ def test_rule_40_a_deleted_folder_is_missed_wherever_its_log_begins_again() -> N
     assert dirs.take_short_log(log) is not None
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("target", ["/b/t-0", "/b/t.bak-0"])
-def test_rule_46_a_copy_on_another_disk_is_set_aside(target: str) -> None:
+def test_a_copy_on_another_disk_is_set_aside(target: str) -> None:
     disk = used_disk()
     disk.copy_folder("/a/t-0", target)
 
@@ -185,8 +193,9 @@ def test_rule_46_a_copy_on_another_disk_is_set_aside(target: str) -> None:
     run(check)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize(("count", "epoch", "kept"), [(5, 0, "/a/t-0"), (15, 0, "/b/t-0"), (5, 3, "/b/t-0")])
-def test_rule_46_a_disk_that_comes_back_wins_only_if_it_has_all_records(count: int, epoch: int, kept: str) -> None:
+def test_a_disk_that_comes_back_wins_only_if_it_has_all_records(count: int, epoch: int, kept: str) -> None:
     disk = used_disk()
     dirs = registered(disk, "/b", epoch=2)
     filled(dirs, count, epoch=epoch)
@@ -194,7 +203,8 @@ def test_rule_46_a_disk_that_comes_back_wins_only_if_it_has_all_records(count: i
     assert opened(disk, positions={"/a": 1, "/b": 2}).logs[KEY].directory == kept
 
 
-def test_rule_46_a_log_that_was_given_up_gives_way_although_its_disk_was_used_last() -> None:
+@pytest.mark.rules("46")
+def test_a_log_that_was_given_up_gives_way_although_its_disk_was_used_last() -> None:
     disk = used_disk()
     dirs = registered(disk, "/b", epoch=2)
     note_replaced(dirs.working, KEY, 5)
@@ -203,7 +213,8 @@ def test_rule_46_a_log_that_was_given_up_gives_way_although_its_disk_was_used_la
     assert opened(disk, positions={"/a": 3, "/b": 2}).logs[KEY].directory == "/b/t-0"
 
 
-def test_rule_46_a_disk_that_dies_takes_only_its_own_logs() -> None:
+@pytest.mark.rules("46")
+def test_a_disk_that_dies_takes_only_its_own_logs() -> None:
     disk = used_disk()
 
     async def check() -> None:

@@ -55,7 +55,8 @@ def texts_in(log: PartitionLog) -> Iterator[str]:
             left += gc.get_referents(each)
 
 
-def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segments() -> None:
+@pytest.mark.rules("46")
+def test_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segments() -> None:
     async def main(_: object) -> None:
         disk = FakeFileSystem()
         dirs = registered(disk)
@@ -88,9 +89,10 @@ def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired
     run_virtual(main)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.slow
 @pytest.mark.parametrize("loses_power", [False, True])
-def test_rule_46_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_power: bool) -> None:
+def test_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_power: bool) -> None:
     async def crashes(before: FakeFileSystem, changes: int) -> bool:
         disk = before.copy()
         dirs = opened(disk)
@@ -126,8 +128,9 @@ def test_rule_46_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing
     run_virtual(main)
 
 
+@pytest.mark.rules("46")
 @pytest.mark.parametrize("operation", ["pwrite", "sync", "sync_folder", "replace"])
-def test_rule_46_an_error_at_any_step_leaves_one_intact_log_that_keeps_working(operation: str) -> None:
+def test_an_error_at_any_step_leaves_one_intact_log_that_keeps_working(operation: str) -> None:
     async def main(_: object) -> None:
         for skip in count():
             disk = FakeFileSystem()
@@ -171,8 +174,9 @@ def test_a_truncation_begins_the_copy_again() -> None:
     run_virtual(main)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("how", ["bad sector", "deleted"])
-def test_rule_39_a_damaged_log_waits_for_its_repair(how: str) -> None:
+def test_a_damaged_log_waits_for_its_repair(how: str) -> None:
     async def main(_: object) -> None:
         disk = FakeFileSystem()
         dirs = registered(disk)

@@ -142,9 +142,10 @@ def damages(
         yield f"bit {bit}", lambda disk, bit=bit: disk.flip_bit(path, bit)  # type: ignore[misc]
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", STOPS)
-def test_rule_40_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
+def test_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
     intact, older = stopped(stop), _history(stop)[1]
     expected = served(opened(stopped(stop)))
     kinds = {path.rpartition("/")[2].lstrip("0123456789") for path in small_files(intact)}
@@ -158,9 +159,10 @@ def test_rule_40_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> 
             assert all(manager.logs.high_watermark(key) <= log.log_end_offset for key, log in manager.logs.items())
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("ending", ["index", ".txnindex", ".snapshot", ".summary", "-checkpoint"])
-def test_rule_40_all_files_of_a_kind_may_be_deleted(stop: str, ending: str) -> None:
+def test_all_files_of_a_kind_may_be_deleted(stop: str, ending: str) -> None:
     expected, disk = served(opened(stopped(stop))), stopped(stop)
     for path in [path for path in disk.files if path.endswith(ending) and path.count("/") == 3]:
         disk.overwrite(path, None)
@@ -180,6 +182,7 @@ def test_nothing_is_rebuilt_or_missed_in_an_intact_folder(stop: str) -> None:
     assert (list(manager.rebuilt.take()), manager.short_logs, reports_clean(manager)) == ([], {}, stop != "rebooted")
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("lines_lost", [0, 1, 2])
 @pytest.mark.parametrize(
     "harm",
@@ -190,9 +193,7 @@ def test_nothing_is_rebuilt_or_missed_in_an_intact_folder(stop: str) -> None:
     ],
     ids=["node", "directory", "mark"],
 )
-def test_rule_40_the_copy_replaces_damaged_meta_properties_that_still_parse(
-    harm: tuple[bytes, bytes], lines_lost: int
-) -> None:
+def test_the_copy_replaces_damaged_meta_properties_that_still_parse(harm: tuple[bytes, bytes], lines_lost: int) -> None:
     disk, path = stopped("clean"), "/data/meta.properties"
     before = replace(opened(stopped("clean")).claim.properties, cluster_id="cluster")
     write_meta_properties(disk, "/data", intact := before.encode().encode())
@@ -203,7 +204,8 @@ def test_rule_40_the_copy_replaces_damaged_meta_properties_that_still_parse(
     assert disk.contents()[path] == intact
 
 
-def test_rule_40_intact_meta_properties_count_if_their_copy_is_older() -> None:
+@pytest.mark.rules("40")
+def test_intact_meta_properties_count_if_their_copy_is_older() -> None:
     """A broker that is killed between its writes of the two files leaves this."""
     disk, path = stopped("clean"), "/data/meta.properties"
     older = opened(stopped("clean")).claim.properties
@@ -213,13 +215,15 @@ def test_rule_40_intact_meta_properties_count_if_their_copy_is_older() -> None:
     assert (manager.cluster_id, manager.claim.was_damaged) == ("cluster", False)
 
 
-def test_rule_40_a_copy_that_was_left_behind_does_not_replace_kafkas_meta_properties() -> None:
+@pytest.mark.rules("40")
+def test_a_copy_that_was_left_behind_does_not_replace_kafkas_meta_properties() -> None:
     disk = stopped("clean")
     disk.overwrite("/data/meta.properties", b"version=1\nnode.id=1\ncluster.id=klamm.test\n")
     with pytest.raises(LogDirectoryError, match="Apache Kafka"):
         opened(disk)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("copy", [None, b"damaged"])
 @pytest.mark.parametrize(
     "harm",
@@ -230,7 +234,7 @@ def test_rule_40_a_copy_that_was_left_behind_does_not_replace_kafkas_meta_proper
         (b"cluster.id", b"bluster.id"),
     ],
 )
-def test_rule_40_the_operator_is_told_how_to_keep_the_logs_of_a_folder_without_a_name(
+def test_the_operator_is_told_how_to_keep_the_logs_of_a_folder_without_a_name(
     harm: tuple[bytes, bytes], copy: bytes | None
 ) -> None:
     expected, disk, path = served(opened(stopped("clean"))), stopped("clean"), "/data/meta.properties"
@@ -262,8 +266,9 @@ def check_all(manager: LogManager) -> None:
     manager.checkpointer.write()
 
 
+@pytest.mark.rules("40")
 @pytest.mark.slow
-def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
+def test_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
     intact = stopped("clean")
     manager = opened(intact)
     manager.checkpointer.write()
@@ -295,8 +300,9 @@ def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_repai
                 assert not list(manager.rebuilt.take()), f"{path}: {what}"
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_unreadable", [True, False])
-def test_rule_40_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_silence(is_unreadable: bool) -> None:
+def test_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_silence(is_unreadable: bool) -> None:
     disk = stopped("clean")
     log = opened(disk).logs[KEY]
     path = segments_of(disk, "t")[1]
@@ -310,7 +316,8 @@ def test_rule_40_aborted_transactions_are_not_rebuilt_from_damaged_batches_in_si
     assert log.damage.aborts_unknown == (base_of(path), base_of(segments_of(disk, "t")[2]))
 
 
-def test_rule_40_a_flush_goes_on_without_files_that_somebody_has_deleted() -> None:
+@pytest.mark.rules("40")
+def test_a_flush_goes_on_without_files_that_somebody_has_deleted() -> None:
     disk = stopped("clean")
     manager = opened(disk)
     log = manager.logs[KEY]
@@ -345,10 +352,11 @@ def ranges(log: PartitionLog) -> list[tuple[int, int]]:
     return [(each.first_offset, each.end_offset) for each in log.damage.ranges]
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
 @pytest.mark.parametrize("number", [0, 1])
-def test_rule_40_a_missing_segment_is_a_damaged_range(stop: str, name: str, key: TopicIdPartition, number: int) -> None:
+def test_a_missing_segment_is_a_damaged_range(stop: str, name: str, key: TopicIdPartition, number: int) -> None:
     intact, disk = opened(stopped(stop)).logs[key], stopped(stop)
     paths = segments_of(disk, name)
     lose_segment(disk, paths[number])
@@ -366,9 +374,10 @@ def test_rule_40_a_missing_segment_is_a_damaged_range(stop: str, name: str, key:
         disk.crash()
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("is_unreadable", [True, False])
-def test_rule_40_producers_are_not_rebuilt_from_unchecked_batches(stop: str, is_unreadable: bool) -> None:
+def test_producers_are_not_rebuilt_from_unchecked_batches(stop: str, is_unreadable: bool) -> None:
     disk = stopped(stop)
     path = segments_of(disk, "t")[1]
     for snapshot in [each for each in disk.files if each.endswith(".snapshot")]:
@@ -380,8 +389,9 @@ def test_rule_40_producers_are_not_rebuilt_from_unchecked_batches(stop: str, is_
     assert opened(disk).logs[KEY].damage.producers_unknown_from == base_of(path)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
-def test_rule_40_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> None:
+def test_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> None:
     intact, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
     path, following = segments_of(disk, "t")[1:3]
     found = offsets(disk.contents()[path])
@@ -403,8 +413,9 @@ def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
     assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("damage", ["offset", "value", "short"])
-def test_rule_40_a_damaged_compacted_segment_replaces_nothing_after_a_crash(damage: str) -> None:
+def test_a_damaged_compacted_segment_replaces_nothing_after_a_crash(damage: str) -> None:
     expected, disk = served(opened(stopped("killed"))), stopped("killed")
     path = segments_of(disk, "c")[1]
     data = disk.contents()[path]
@@ -415,7 +426,8 @@ def test_rule_40_a_damaged_compacted_segment_replaces_nothing_after_a_crash(dama
     assert served(opened(disk)) == expected
 
 
-def test_rule_40_a_log_without_records_keeps_its_epoch() -> None:
+@pytest.mark.rules("40")
+def test_a_log_without_records_keeps_its_epoch() -> None:
     disk = stopped("clean")
     manager = opened(disk)
     log = manager.logs[KEY]
@@ -436,9 +448,10 @@ def twin(disk: FakeFileSystem, path: str) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", [*STOPS, "running"])
 @pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
-def test_rule_40_a_segment_of_another_log_is_not_served(stop: str, name: str, key: TopicIdPartition) -> None:
+def test_a_segment_of_another_log_is_not_served(stop: str, name: str, key: TopicIdPartition) -> None:
     disk = stopped(stop)
     path, following = segments_of(disk, name)[1:3]
     manager, foreign = opened(disk) if stop == "running" else None, twin(disk, path)
@@ -452,9 +465,10 @@ def test_rule_40_a_segment_of_another_log_is_not_served(stop: str, name: str, ke
         manager = None
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("whose", [{"partition": 1}, {"topic_id": COMPACTED_KEY.topic_id}], ids=["partition", "topic"])
 @pytest.mark.parametrize("with_batches", [True, False])
-def test_rule_40_the_summary_of_another_log_is_not_trusted(whose: dict[str, Any], with_batches: bool) -> None:
+def test_the_summary_of_another_log_is_not_trusted(whose: dict[str, Any], with_batches: bool) -> None:
     disk = stopped("clean")
     path, following = segments_of(disk, "t")[1:3]
     foreign, summary_path = twin(disk, path), path.replace(".log", ".summary")
@@ -465,8 +479,9 @@ def test_rule_40_the_summary_of_another_log_is_not_trusted(whose: dict[str, Any]
     assert ranges(opened(disk).logs[KEY]) == [(base_of(path), base_of(following))] * with_batches
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("is_running", [False, True])
-def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(is_running: bool) -> None:
+def test_an_older_version_of_a_compacted_segment_brings_back_no_deleted_key(is_running: bool) -> None:
     disk = stopped("clean")
     manager, older = opened(disk), disk.contents()
     log = manager.logs[COMPACTED_KEY]
@@ -485,8 +500,9 @@ def test_rule_41_an_older_version_of_a_compacted_segment_brings_back_no_deleted_
     assert (ranges(log), set_aside(disk)) == ([(0, base_of(following))], [older[path]])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("suffix", [".index.swap", ".timeindex.swap"])
-def test_rule_40_compaction_goes_on_without_an_index_that_somebody_has_deleted(
+def test_compaction_goes_on_without_an_index_that_somebody_has_deleted(
     suffix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def compacted(disk: FakeFileSystem) -> list[object]:
@@ -504,9 +520,10 @@ def test_rule_40_compaction_goes_on_without_an_index_that_somebody_has_deleted(
     assert compacted(disk) == expected
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("is_renamed", [False, True])
-def test_rule_40_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_renamed: bool) -> None:
+def test_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_renamed: bool) -> None:
     intact, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
     last = segments_of(disk, "t")[-1]
     disk.overwrite(f"/data/t-0/{9000:020}.log", disk.contents()[last] if is_renamed else b"")
@@ -518,8 +535,9 @@ def test_rule_40_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_ren
     assert not reports_clean(manager) and bool(set_aside(disk)) == is_renamed
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
-def test_rule_40_a_log_whose_files_are_all_empty_is_short(stop: str) -> None:
+def test_a_log_whose_files_are_all_empty_is_short(stop: str) -> None:
     disk = stopped(stop)
     for path in [path for path in disk.files if "/t-0/" in path]:
         disk.overwrite(path, b"")
@@ -560,7 +578,8 @@ def flip_base_offset(disk: FakeFileSystem, path: str, number: int, bit: int) -> 
     disk.overwrite(path, bytes(data))
 
 
-def test_rule_39_a_base_offset_that_has_moved_within_a_gap_stays_damaged_until_it_is_repaired() -> None:
+@pytest.mark.rules("39")
+def test_a_base_offset_that_has_moved_within_a_gap_stays_damaged_until_it_is_repaired() -> None:
     disk, paths = with_large_batches_and_gaps("clean")
     flip_base_offset(disk, paths[0], 1, 8)
     log = opened(disk).logs[COMPACTED_KEY]
@@ -569,15 +588,17 @@ def test_rule_39_a_base_offset_that_has_moved_within_a_gap_stays_damaged_until_i
     assert (ranges(log), log.damage.differing) == ([(4, 32)], [])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("bit", [2, 64])
-def test_rule_40_the_last_base_offset_of_a_compacted_log_is_rejected_where_no_gap_can_be(bit: int) -> None:
+def test_the_last_base_offset_of_a_compacted_log_is_rejected_where_no_gap_can_be(bit: int) -> None:
     disk, paths = with_large_batches_and_gaps("killed")
     flip_base_offset(disk, paths[-1], -1, bit)
     manager = opened(disk)
     assert (manager.logs[COMPACTED_KEY].log_end_offset, reports_clean(manager)) == (56, False)
 
 
-def test_rule_39_a_reader_notices_a_batch_that_ends_after_the_log() -> None:
+@pytest.mark.rules("39")
+def test_a_reader_notices_a_batch_that_ends_after_the_log() -> None:
     disk, paths = with_large_batches_and_gaps("clean")
     flip_base_offset(disk, paths[-1], -1, 2)
     log = opened(disk).logs[COMPACTED_KEY]
@@ -607,9 +628,10 @@ def with_unsynced_batches(
     return disk, log.segments.active.path, log.size_bytes // 10
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["killed", "rebooted"])
 @pytest.mark.parametrize("byte", [7, 9, 11, 16, 18, 26, 70])  # offset, length twice, magic, CRC, count, value
-def test_rule_40_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byte: int) -> None:
+def test_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byte: int) -> None:
     disk, path, size = with_unsynced_batches(stop)
     disk.flip_bit(path, 8 * (3 * size + byte) + 2)
     for _ in range(2):
@@ -621,7 +643,8 @@ def test_rule_40_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byt
         disk.crash()
 
 
-def test_rule_39_a_last_batch_that_waits_for_a_repair_keeps_its_offsets_over_a_clean_restart() -> None:
+@pytest.mark.rules("39")
+def test_a_last_batch_that_waits_for_a_repair_keeps_its_offsets_over_a_clean_restart() -> None:
     disk, path, size = with_unsynced_batches("killed")
     manager = opened(disk)
     disk.flip_bit(path, 8 * (9 * size + 70))
@@ -635,8 +658,9 @@ def set_aside(disk: FakeFileSystem) -> list[bytes]:
     return [data for path, data in sorted(disk.contents().items()) if "-stray/" in path and path.endswith(".log")]
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize(("stop", "committed"), [("killed", None), ("rebooted", None), ("rebooted", 5)])
-def test_rule_18_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_rest_is_kept(
+def test_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_rest_is_kept(
     stop: str, committed: int | None
 ) -> None:
     disk, path, size = with_unsynced_batches(stop, committed)
@@ -647,8 +671,9 @@ def test_rule_18_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_res
     assert (ranges(log), log.log_end_offset, set_aside(disk)) == expected
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("checkpoints", ["intact", "missing", "empty", "one is old"])
-def test_rule_40_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after_it(checkpoints: str) -> None:
+def test_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after_it(checkpoints: str) -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.files[path].data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
     for name in [name for name in disk.files if name.count("/") == 2 and name.endswith("checkpoint")]:
@@ -665,15 +690,17 @@ def test_rule_40_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after
         disk.power_cut(Random(0))
 
 
-def test_rule_40_an_old_checkpoint_of_high_watermarks_hides_no_loss() -> None:
+@pytest.mark.rules("40")
+def test_an_old_checkpoint_of_high_watermarks_hides_no_loss() -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.overwrite(path, disk.contents()[path][: 3 * size])
     disk.overwrite("/data/replication-offset-checkpoint", b"0\n1\nt 0 1\n")
     assert opened(disk).logs[KEY].missing_up_to == 6
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("committed", [9, 3])
-def test_rule_40_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_cut(committed: int) -> None:
+def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_cut(committed: int) -> None:
     """Uncommitted batches that it lacks may have been truncated, and have come back."""
     disk = FakeFileSystem()
     manager = opened(disk)
@@ -688,7 +715,8 @@ def test_rule_40_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power
     assert (found.log_end_offset, found.epoch_cache.entries) == (committed, log.epoch_cache.entries[: committed // 3])
 
 
-def test_rule_18_a_hole_before_batches_that_may_have_come_back_is_cut_off_with_them() -> None:
+@pytest.mark.rules("18")
+def test_a_hole_before_batches_that_may_have_come_back_is_cut_off_with_them() -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=10, later_epoch=3)
     data = disk.files[path].data
     data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
@@ -698,8 +726,9 @@ def test_rule_18_a_hole_before_batches_that_may_have_come_back_is_cut_off_with_t
     assert (ranges(log), log.log_end_offset, len(disk.contents()[path])) == ([], 3, 3 * size)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("byte", [9, 70], ids=["length", "value"])
-def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_stop_is_unclean(byte: int) -> None:
+def test_a_damaged_last_batch_is_set_aside_and_the_stop_is_unclean(byte: int) -> None:
     disk, path, size = with_unsynced_batches("killed")
     disk.flip_bit(path, 8 * (9 * size + byte))
     last = disk.contents()[path][9 * size :]
@@ -708,10 +737,11 @@ def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_stop_is_unclean(byte:
     assert manager.short_logs[TopicPartition("t", 0)].drops_records
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["killed", "clean"])
 @pytest.mark.parametrize("byte", [12, 13, 15])
 @pytest.mark.parametrize("number", [0, 4, 9])
-def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int, number: int) -> None:
+def test_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int, number: int) -> None:
     disk, path, size = with_unsynced_batches("killed")
     intact = disk.contents()[path]
     if stop == "clean":
@@ -748,9 +778,10 @@ def restore_older_log(disk: FakeFileSystem) -> None:
             disk.overwrite(path, data)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
 @pytest.mark.parametrize("damage", [cut_last_segment, lose_last_segment, lose_log, restore_older_log])
-def test_rule_40_a_short_log_is_not_reported_as_clean_and_knows_what_was_committed(
+def test_a_short_log_is_not_reported_as_clean_and_knows_what_was_committed(
     stop: str, damage: Callable[[FakeFileSystem], None]
 ) -> None:
     committed, disk = opened(stopped(stop)).logs[KEY].log_end_offset, stopped(stop)
@@ -766,9 +797,10 @@ def test_rule_40_a_short_log_is_not_reported_as_clean_and_knows_what_was_committ
         disk.crash()
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
 @pytest.mark.parametrize("new_count", [1, 2, 3], ids=["longer", "as_long", "shorter"])
-def test_rule_40_the_truncated_end_of_an_old_copy_does_not_pass_for_committed(stop: str, new_count: int) -> None:
+def test_the_truncated_end_of_an_old_copy_does_not_pass_for_committed(stop: str, new_count: int) -> None:
     disk = FakeFileSystem()
     manager = opened(disk)
     manager.set_cluster_id("cluster")
@@ -798,7 +830,8 @@ def test_rule_40_the_truncated_end_of_an_old_copy_does_not_pass_for_committed(st
         disk.crash()
 
 
-def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_reported_as_clean() -> None:
+@pytest.mark.rules("40")
+def test_a_log_that_is_longer_than_at_the_clean_stop_is_not_reported_as_clean() -> None:
     disk, older = stopped("clean"), _history("clean")[1]
     for path, data in older.items():
         if path.endswith("-checkpoint") and path.count("/") == 2:
@@ -806,14 +839,16 @@ def test_rule_40_a_log_that_is_longer_than_at_the_clean_stop_is_not_reported_as_
     assert not reports_clean(opened(disk))
 
 
-def test_rule_40_the_markers_are_ignored_in_an_emptied_folder() -> None:
+@pytest.mark.rules("40")
+def test_the_markers_are_ignored_in_an_emptied_folder() -> None:
     disk = stopped("clean")
     for path in [path for path in disk.files if not path.startswith(("/data/.", "/data/meta.properties"))]:
         disk.overwrite(path, None)
     assert not reports_clean(opened(disk))
 
 
-def test_rule_40_a_copy_that_was_made_while_the_broker_ran_is_not_reported_as_clean() -> None:
+@pytest.mark.rules("40")
+def test_a_copy_that_was_made_while_the_broker_ran_is_not_reported_as_clean() -> None:
     assert reports_clean(opened(stopped("killed")))
     assert not reports_clean(opened(stopped("killed").copy()))
 
@@ -827,7 +862,8 @@ def test_a_file_has_another_id_than_its_copy(tmp_path: Path) -> None:
     assert disk.file_id(str(tmp_path / "none")) is None
 
 
-def test_rule_40_a_young_log_gets_its_topic_id_back_from_its_state_file() -> None:
+@pytest.mark.rules("40")
+def test_a_young_log_gets_its_topic_id_back_from_its_state_file() -> None:
     disk, _, _ = with_unsynced_batches("killed")
     written = disk.contents()["/data/t-0/partition.metadata"]
     disk.flip_bit("/data/t-0/partition.metadata", 8 * 21 + 5)
@@ -835,9 +871,10 @@ def test_rule_40_a_young_log_gets_its_topic_id_back_from_its_state_file() -> Non
     assert disk.contents()["/data/t-0/partition.metadata"] == written
 
 
+@pytest.mark.rules("24")
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", STOPS)
-def test_rule_24_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
+def test_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
     expected, disk = content(opened(stopped(stop)).logs[KEY]), stopped(stop)
     key = KEY._replace(topic_id=UUID(int=9))
     write_topic_id(disk, "/data/t-0", key.topic_id)

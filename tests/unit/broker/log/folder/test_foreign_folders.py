@@ -95,9 +95,10 @@ def is_lost(manager: LogManager, name: str) -> bool:
 # -- two folders with one topic id
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize("copy", ["pay.bak-0", "old.pay-0"])
-def test_rule_40_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str, copy: str) -> None:
+def test_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str, copy: str) -> None:
     disk = stopped(stop)
     copy_folders(disk, {copy: "pay-0"})
     manager = opened(disk)
@@ -114,9 +115,10 @@ def test_a_folder_whose_number_is_no_partition_is_left_alone(copy: str) -> None:
     assert (is_intact(manager, "pay-0"), len(manager.logs), strays(disk), reports_clean(manager)) == (True, 3, {}, True)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize(("target", "source"), [("zzz-0", "pay-0"), ("pay-0", "zzz-0"), ("zzz-0", "pay-1")])
-def test_rule_40_a_folder_that_was_copied_over_another_topic_is_set_aside(stop: str, target: str, source: str) -> None:
+def test_a_folder_that_was_copied_over_another_topic_is_set_aside(stop: str, target: str, source: str) -> None:
     disk = stopped(stop)
     copy_folders(disk, {target: source})
     manager = opened(disk)
@@ -124,7 +126,8 @@ def test_rule_40_a_folder_that_was_copied_over_another_topic_is_set_aside(stop: 
     assert strays(disk) == {source: ENDS[source]}
 
 
-def test_rule_40_no_folder_is_served_if_nothing_shows_which_is_the_copy() -> None:
+@pytest.mark.rules("40")
+def test_no_folder_is_served_if_nothing_shows_which_is_the_copy() -> None:
     disk = stopped("clean")
     disk.overwrite(CHECKED, None)
     copy_folders(disk, {"zzz-0": "pay-0"})
@@ -133,17 +136,19 @@ def test_rule_40_no_folder_is_served_if_nothing_shows_which_is_the_copy() -> Non
     assert strays(disk) == {"pay-0": 12, "zzz-0": 12}
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
 @pytest.mark.parametrize("name", ["partition.metadata", "klamm-state", f"{0:020d}.summary"])
 @pytest.mark.parametrize("source", ["zzz-0", "pay-1"])
-def test_rule_40_one_small_file_of_another_partition_does_not_cost_the_log(stop: str, name: str, source: str) -> None:
+def test_one_small_file_of_another_partition_does_not_cost_the_log(stop: str, name: str, source: str) -> None:
     disk = stopped(stop)
     disk.overwrite(f"/data/pay-0/{name}", disk.contents()[f"/data/{source}/{name}"])
     manager = opened(disk)
     assert all(is_intact(manager, each) for each in ENDS) and reports_clean(manager) and not strays(disk)
 
 
-def test_rule_40_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_metadata_agree() -> None:
+@pytest.mark.rules("40")
+def test_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_metadata_agree() -> None:
     disk = stopped("clean")
     write_topic_id(disk, "/data/pay-0", UUID(int=1))
     for _ in range(2):
@@ -153,7 +158,8 @@ def test_rule_40_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_met
         assert run_in_line(manager.shutdown())
 
 
-def test_rule_40_a_log_is_never_served_from_a_folder_with_another_name() -> None:
+@pytest.mark.rules("40")
+def test_a_log_is_never_served_from_a_folder_with_another_name() -> None:
     disk = stopped("clean")
     copy_folders(disk, {"pay-0": "zzz-0", "zzz-0": "pay-0"})
     manager = opened(disk)
@@ -167,9 +173,10 @@ def test_rule_40_a_log_is_never_served_from_a_folder_with_another_name() -> None
 # -- partitions of one topic
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize("sources", [{"pay-0": "pay-1"}, {"pay-1": "pay-0"}, {"pay-0": "pay-1", "pay-1": "pay-0"}])
-def test_rule_40_the_folder_of_another_partition_is_set_aside(stop: str, sources: dict[str, str]) -> None:
+def test_the_folder_of_another_partition_is_set_aside(stop: str, sources: dict[str, str]) -> None:
     disk = stopped(stop)
     copy_folders(disk, sources)
     manager = opened(disk)
@@ -195,8 +202,9 @@ def crashed(manager: LogManager) -> FakeFileSystem:
     return disk
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("sources", [{"pay-0": "pay-1"}, {"pay-0": "pay-1", "pay-1": "pay-0"}])
-def test_rule_40_the_state_file_tells_logs_without_a_summary_apart(sources: dict[str, str]) -> None:
+def test_the_state_file_tells_logs_without_a_summary_apart(sources: dict[str, str]) -> None:
     disk = crashed(killed_with_one_segment_each((b"pay-0", b"pay-1")))
     copy_folders(disk, sources)
     manager = opened(disk)
@@ -239,12 +247,11 @@ def start_of(manager: LogManager) -> tuple[int, int, int]:
     return log.log_start_offset, log.state.explained_to, log.log_end_offset
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize("checked", [None, b"damaged"])
 @pytest.mark.parametrize("wrong", [3, 7, 93])
-def test_rule_40_a_log_start_that_nothing_confirms_explains_no_deletion(
-    stop: str, checked: bytes | None, wrong: int
-) -> None:
+def test_a_log_start_that_nothing_confirms_explains_no_deletion(stop: str, checked: bytes | None, wrong: int) -> None:
     disk = with_wrong_start(stop, checked, wrong)
     for _ in range(2):
         manager = opened(disk)

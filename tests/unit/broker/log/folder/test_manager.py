@@ -80,7 +80,8 @@ def test_a_stop_without_a_new_epoch_keeps_the_old_one(place: Place) -> None:
     assert opened(place).previous_broker_epoch == 42
 
 
-def test_rule_19_an_empty_log_that_goes_with_the_power_does_not_make_a_clean_stop_unclean(place: Place) -> None:
+@pytest.mark.rules("19")
+def test_an_empty_log_that_goes_with_the_power_does_not_make_a_clean_stop_unclean(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     manager.create("empty", TopicId(int=2), 0, CONFIG)
@@ -147,7 +148,8 @@ def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
     assert sum(thread is not threading.current_thread() for thread in threads) == in_threads
 
 
-def test_rule_18_without_a_marker_every_log_is_recovered(place: Place) -> None:
+@pytest.mark.rules("18")
+def test_without_a_marker_every_log_is_recovered(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     before = content(manager.logs[KEY])
@@ -157,7 +159,8 @@ def test_rule_18_without_a_marker_every_log_is_recovered(place: Place) -> None:
     assert content(opened(place).logs[KEY]) == before
 
 
-def test_rule_19_a_log_that_is_shorter_than_at_the_clean_stop_makes_the_stop_unclean(place: Place) -> None:
+@pytest.mark.rules("19")
+def test_a_log_that_is_shorter_than_at_the_clean_stop_makes_the_stop_unclean(place: Place) -> None:
     disk, _ = place
     assert stop(filled(place))
     for damage in ("cut", "segment", "folder"):
@@ -302,7 +305,8 @@ def test_create_gives_the_log_that_is_there(place: Place) -> None:
     assert log.config.segment_bytes == 999
 
 
-def test_rule_24_a_topic_made_again_under_its_name_sets_the_old_log_aside(place: Place) -> None:
+@pytest.mark.rules("24")
+def test_a_topic_made_again_under_its_name_sets_the_old_log_aside(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     other = uuid4()
@@ -316,8 +320,9 @@ def test_rule_24_a_topic_made_again_under_its_name_sets_the_old_log_aside(place:
     assert stray in disk.folders
 
 
+@pytest.mark.rules("3")
 @pytest.mark.parametrize("how", ["deleted", "set aside", "gone before the start"])
-def test_rule_3_a_topic_made_again_inherits_no_checkpoint(place: Place, how: str) -> None:
+def test_a_topic_made_again_inherits_no_checkpoint(place: Place, how: str) -> None:
     # Checkpoints use topic names: after kill -9 an old log start would hide or truncate the new topic's records.
     disk, _ = place
     manager = filled(place)
@@ -360,7 +365,8 @@ def test_a_checkpoint_collected_before_a_deletion_is_not_written_after_it(place:
     assert written is None or b"t 0 15" not in bytes(written.data)
 
 
-def test_rule_18_many_truncations_below_what_was_flushed_write_one_checkpoint(place: Place) -> None:
+@pytest.mark.rules("18")
+def test_many_truncations_below_what_was_flushed_write_one_checkpoint(place: Place) -> None:
     disk, _ = place
     manager = opened(place)
     logs = [manager.create("t", TOPIC_ID, partition, CONFIG) for partition in range(20)]
@@ -384,7 +390,8 @@ def test_rule_18_many_truncations_below_what_was_flushed_write_one_checkpoint(pl
     assert b"t 19 7\n" in bytes(disk.files["/data/recovery-point-offset-checkpoint"].data)
 
 
-def test_rule_18_a_recovery_point_collected_before_a_truncation_is_not_written_after_it(place: Place) -> None:
+@pytest.mark.rules("18")
+def test_a_recovery_point_collected_before_a_truncation_is_not_written_after_it(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
@@ -397,7 +404,8 @@ def test_rule_18_a_recovery_point_collected_before_a_truncation_is_not_written_a
     assert b"t 0 20" not in bytes(written.data)
 
 
-def test_rule_18_a_recovery_point_that_the_disk_may_not_have_is_written_again(place: Place) -> None:
+@pytest.mark.rules("18")
+def test_a_recovery_point_that_the_disk_may_not_have_is_written_again(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
@@ -409,7 +417,8 @@ def test_rule_18_a_recovery_point_that_the_disk_may_not_have_is_written_again(pl
     assert manager.checkpointer.files.are_past(log.topic_partition, Offset(3), Offset(0))
 
 
-def test_rule_18_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
+@pytest.mark.rules("18")
+def test_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
     """Otherwise recovery would count the copied records as synced, because the deleted ones were."""
     disk, _ = place
     manager = filled(place)
@@ -423,9 +432,10 @@ def test_rule_18_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> No
     assert b"t 0 0\n" in bytes(checkpoint.data)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.slow
-def test_rule_18_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
+def test_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
     for changes in range(100):
         place = disk, _ = FakeFileSystem(), FakeClock()
         manager = filled(place)
@@ -446,8 +456,9 @@ def test_rule_18_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -
         pytest.fail("it never ended")
 
 
+@pytest.mark.rules("3")
 @pytest.mark.parametrize("how", ["started over", "truncated"])
-def test_rule_3_an_old_log_start_hides_nothing_that_is_copied_below_it(place: Place, how: str) -> None:
+def test_an_old_log_start_hides_nothing_that_is_copied_below_it(place: Place, how: str) -> None:
     """After an unclean election the leader may have records at offsets that were deleted here."""
     disk, _ = place
     manager = filled(place)
@@ -590,9 +601,10 @@ def test_a_crash_while_a_log_was_made_leaves_no_log(cut: str, place: Place) -> N
     assert manager.create("t", TOPIC_ID, 0, CONFIG).log_end_offset == 0
 
 
+@pytest.mark.rules("24")
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("epochs_fit", [False, True])
-def test_rule_24_a_log_without_topic_id_is_kept_or_set_aside(place: Place, epochs_fit: bool, restarts: bool) -> None:
+def test_a_log_without_topic_id_is_kept_or_set_aside(place: Place, epochs_fit: bool, restarts: bool) -> None:
     disk, _ = place
     log = filled(place).logs[KEY]
     disk.crash()

@@ -44,10 +44,11 @@ def rename_over(folder: Folder, content: bytes) -> None:
     folder.disk.replace(f"{FIRST}~", FIRST)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("restart", [None, "clean", "killed"])
 @pytest.mark.parametrize("is_rolled", [False, True])
 @pytest.mark.parametrize(("offset", "max_bytes"), [(0, 1 << 20), (1, 1), (2, 1)])
-def test_rule_40_no_read_serves_a_file_that_was_copied_over_a_segment(
+def test_no_read_serves_a_file_that_was_copied_over_a_segment(
     offset: int, max_bytes: int, is_rolled: bool, restart: str | None
 ) -> None:
     folder = twins(is_rolled=is_rolled)
@@ -60,8 +61,9 @@ def test_rule_40_no_read_serves_a_file_that_was_copied_over_a_segment(
     assert (set_aside(folder.disk), ranges(folder.log())) == ([foreign], [(0, 4)])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_stray_write", [False, True])
-def test_rule_40_a_newest_segment_that_begins_with_a_foreign_batch_is_set_aside(is_stray_write: bool) -> None:
+def test_a_newest_segment_that_begins_with_a_foreign_batch_is_set_aside(is_stray_write: bool) -> None:
     folder = Folder()
     folder.write("ab")
     folder.roll()
@@ -85,7 +87,8 @@ def test_a_read_at_the_end_of_the_log_asks_the_disk_once(monkeypatch: pytest.Mon
     assert read(folder.log(), 4, 1 << 20)
 
 
-def test_rule_41_no_read_serves_an_older_version_with_the_same_first_batch() -> None:
+@pytest.mark.rules("41")
+def test_no_read_serves_an_older_version_with_the_same_first_batch() -> None:
     folder = Folder()
     folder.write("abbc")
     older = folder.disk.contents()[FIRST]
@@ -117,16 +120,18 @@ def verify(folder: Folder) -> None:
     run_in_line(LogDigest(folder.log(), DigestReplicaRequest(end_offset=4), Offset(4)).read())
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("use", [look_up_time, compact, scrub, verify])
-def test_rule_40_whoever_uses_a_foreign_segment_notices_it(use: Callable[[Folder], None]) -> None:
+def test_whoever_uses_a_foreign_segment_notices_it(use: Callable[[Folder], None]) -> None:
     folder = twins()
     foreign = folder.copy_over(FIRST, stop="running")
     use(folder)
     assert (set_aside(folder.disk), ranges(folder.log())) == ([foreign], [(0, 4)])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_rolled", [False, True])
-def test_rule_40_a_new_summary_does_not_describe_a_foreign_file(is_rolled: bool) -> None:
+def test_a_new_summary_does_not_describe_a_foreign_file(is_rolled: bool) -> None:
     folder = twins(is_rolled=False)
     foreign = folder.copy_over(FIRST, stop="running")
     if is_rolled:
@@ -135,7 +140,8 @@ def test_rule_40_a_new_summary_does_not_describe_a_foreign_file(is_rolled: bool)
     assert set_aside(folder.disk) == [foreign]
 
 
-def test_rule_40_a_foreign_file_does_not_pass_for_the_repair_of_a_damaged_one() -> None:
+@pytest.mark.rules("40")
+def test_a_foreign_file_does_not_pass_for_the_repair_of_a_damaged_one() -> None:
     """`cp` empties its target first, so a reader may find damage before the foreign batches are there."""
     folder = twins()
     folder.restart(lambda _: {FIRST: b""}, "running")
@@ -144,7 +150,8 @@ def test_rule_40_a_foreign_file_does_not_pass_for_the_repair_of_a_damaged_one() 
     assert (set_aside(folder.disk), ranges(folder.log())) == ([foreign], [(0, 4)])
 
 
-def test_rule_40_a_file_that_is_being_synced_is_not_read_once_it_is_set_aside() -> None:
+@pytest.mark.rules("40")
+def test_a_file_that_is_being_synced_is_not_read_once_it_is_set_aside() -> None:
     folder = twins()
     segment = folder.log().segments.containing(0)
     descriptor = segment.pin()
@@ -156,11 +163,12 @@ def test_rule_40_a_file_that_is_being_synced_is_not_read_once_it_is_set_aside() 
     assert (ranges(folder.log()), folder.disk.open_count) == ([(0, 4)], open_count - 1)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize(
     ("use", "is_rolled"),
     [(compact, True), *((use, each) for use in (scrub, verify, watch) for each in (False, True))],
 )
-def test_rule_40_a_segment_whose_name_another_file_has_taken_is_written_again(
+def test_a_segment_whose_name_another_file_has_taken_is_written_again(
     use: Callable[[Folder], None], is_rolled: bool
 ) -> None:
     folder = twins(is_rolled=is_rolled)
@@ -172,7 +180,8 @@ def test_rule_40_a_segment_whose_name_another_file_has_taken_is_written_again(
     assert (folder.disk.contents()[FIRST], set_aside(folder.disk)) == (before[FIRST], [before[FOREIGN]])
 
 
-def test_rule_39_a_repair_does_not_go_into_a_file_without_a_name() -> None:
+@pytest.mark.rules("39")
+def test_a_repair_does_not_go_into_a_file_without_a_name() -> None:
     folder = twins()
     before, log = folder.disk.contents(), folder.log()
     ends = ends_of(before[FIRST])
@@ -184,7 +193,8 @@ def test_rule_39_a_repair_does_not_go_into_a_file_without_a_name() -> None:
     assert folder.disk.contents()[FIRST] == before[FIRST]
 
 
-def test_rule_40_the_right_file_is_taken_back_if_the_open_one_is_foreign() -> None:
+@pytest.mark.rules("40")
+def test_the_right_file_is_taken_back_if_the_open_one_is_foreign() -> None:
     folder = twins()
     own = folder.disk.contents()[FIRST]
     read(folder.log(), 0)
@@ -194,7 +204,8 @@ def test_rule_40_the_right_file_is_taken_back_if_the_open_one_is_foreign() -> No
     assert (read(folder.log(), 0, 1 << 20), set_aside(folder.disk), bool(folder.log().damage)) == (own, [], False)
 
 
-def test_rule_40_the_summary_of_the_last_stop_does_not_count_against_a_segment_that_has_grown() -> None:
+@pytest.mark.rules("40")
+def test_the_summary_of_the_last_stop_does_not_count_against_a_segment_that_has_grown() -> None:
     folder = Folder()
     folder.write("ab")
     folder.restart(lambda _: {})

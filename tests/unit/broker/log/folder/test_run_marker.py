@@ -46,7 +46,8 @@ def registered(disk: FakeFileSystem, epoch: int = 7) -> LogManager:
     return manager
 
 
-def test_rule_19_after_kill_9_the_epoch_of_the_process_is_known() -> None:
+@pytest.mark.rules("19")
+def test_after_kill_9_the_epoch_of_the_process_is_known() -> None:
     disk = FakeFileSystem()
     registered(disk)
     disk.crash()
@@ -56,15 +57,17 @@ def test_rule_19_after_kill_9_the_epoch_of_the_process_is_known() -> None:
     assert opened(disk).killed_broker_epoch == 7
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", range(20))
-def test_rule_19_after_a_power_cut_it_is_not(seed: int) -> None:
+def test_after_a_power_cut_the_epoch_of_the_process_is_unknown(seed: int) -> None:
     disk = FakeFileSystem()
     registered(disk)
     disk.power_cut(Random(seed))
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_a_power_cut_is_not_forgotten_by_a_start_that_does_not_register() -> None:
+@pytest.mark.rules("19")
+def test_a_power_cut_is_not_forgotten_by_a_start_that_does_not_register() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.power_cut(Random(1))
@@ -90,8 +93,9 @@ def all_but_a_few_bytes_of_the_last_batch_gone(disk: FakeFileSystem) -> None:
     del disk.files[LOG].data[5 - size :]
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("damage", [torn, all_but_a_few_bytes_of_the_last_batch_gone])
-def test_rule_19_a_half_written_batch_may_be_what_is_left_of_a_longer_log(
+def test_a_half_written_batch_may_be_what_is_left_of_a_longer_log(
     damage: Callable[[FakeFileSystem], None],
 ) -> None:
     disk = FakeFileSystem()
@@ -116,8 +120,9 @@ def zeros_behind_it(disk: FakeFileSystem) -> None:
     disk.files[LOG].data.extend(bytes(500))
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
-def test_rule_19_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callable[[FakeFileSystem], None]) -> None:
+def test_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callable[[FakeFileSystem], None]) -> None:
     disk = FakeFileSystem()
     registered(disk)
     disk.crash()
@@ -125,8 +130,9 @@ def test_rule_19_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callabl
     assert opened(disk).killed_broker_epoch is None
 
 
+@pytest.mark.rules("19")
 @pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
-def test_rule_19_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[FakeFileSystem], None]) -> None:
+def test_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[FakeFileSystem], None]) -> None:
     """The broker had not registered in between, so the controllers do not know of the truncation."""
     disk = FakeFileSystem()
     registered(disk)
@@ -141,9 +147,10 @@ def test_rule_19_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callab
     assert opened(disk).killed_broker_epoch == 8
 
 
+@pytest.mark.rules("19")
 @pytest.mark.slow
 @pytest.mark.parametrize("clean", [False, True])
-def test_rule_19_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
+def test_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
     intact = FakeFileSystem()
     manager = registered(intact)
     if clean:
@@ -166,7 +173,8 @@ def test_rule_19_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(cl
     assert changes > 5
 
 
-def test_rule_19_a_log_that_ends_before_its_recovery_point_is_not_trusted() -> None:
+@pytest.mark.rules("19")
+def test_a_log_that_ends_before_its_recovery_point_is_not_trusted() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
 
@@ -180,7 +188,8 @@ def test_rule_19_a_log_that_ends_before_its_recovery_point_is_not_trusted() -> N
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_a_log_that_is_gone_is_missed() -> None:
+@pytest.mark.rules("19")
+def test_a_log_that_is_gone_is_missed() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     asyncio.run(manager.checkpointer.checkpoint())
@@ -189,7 +198,8 @@ def test_rule_19_a_log_that_is_gone_is_missed() -> None:
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_after_a_failed_sync_nobody_knows_what_is_on_the_disk() -> None:
+@pytest.mark.rules("19")
+def test_after_a_failed_sync_nobody_knows_what_is_on_the_disk() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.fail_next("sync", path_end=".log")
@@ -199,7 +209,8 @@ def test_rule_19_after_a_failed_sync_nobody_knows_what_is_on_the_disk() -> None:
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_after_a_failed_sync_at_the_stop_neither_marker_is_valid() -> None:
+@pytest.mark.rules("19")
+def test_after_a_failed_sync_at_the_stop_neither_marker_is_valid() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.fail_next("sync", path_end=".log")
@@ -232,7 +243,8 @@ def fail_a_sync(disk: FakeFileSystem, manager: LogManager) -> None:
         asyncio.run(manager.logs[KEY].flush())
 
 
-def test_rule_19_a_marker_that_cannot_be_removed_is_emptied() -> None:
+@pytest.mark.rules("19")
+def test_a_marker_that_cannot_be_removed_is_emptied() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     disk.fail_next("remove", path_end=RUN_MARKER)
@@ -252,7 +264,8 @@ def test_a_marker_that_can_be_neither_removed_nor_overwritten_is_logged(caplog: 
     assert opened(disk).killed_broker_epoch is None
 
 
-def test_rule_19_registration_after_a_failed_sync_is_unclean() -> None:
+@pytest.mark.rules("19")
+def test_registration_after_a_failed_sync_is_unclean() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
     fail_a_sync(disk, manager)
@@ -281,7 +294,8 @@ class HeldMarker(FakeFileSystem):
         super().replace(source, target)
 
 
-def test_rule_19_a_sync_that_fails_while_the_marker_is_written_counts_too() -> None:
+@pytest.mark.rules("19")
+def test_a_sync_that_fails_while_the_marker_is_written_counts_too() -> None:
     disk = HeldMarker()
     manager = registered(disk)
     disk.is_held.clear()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import TOPIC_ID, append
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
@@ -16,7 +17,8 @@ CONFIG = LogConfig(segment_bytes=200, retention_ms=None)
 SLOW = LogManagerConfig(scrub_bytes_per_second=30_000)  # about five seconds for each segment
 
 
-def test_rule_39_a_broker_that_restarts_often_still_scrubs_all_of_its_data() -> None:
+@pytest.mark.rules("39")
+def test_a_broker_that_restarts_often_still_scrubs_all_of_its_data() -> None:
     async def main(loop: VirtualLoop) -> None:
         disk, starts = FakeFileSystem(), 0
         while True:

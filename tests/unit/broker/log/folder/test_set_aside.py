@@ -49,7 +49,8 @@ class Folder:
         return b"".join(self.disk.files[path].data for path in paths)
 
 
-def test_rule_36_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores() -> None:
+@pytest.mark.rules("36")
+def test_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores() -> None:
     folder = Folder()
     run_in_line(folder.log.flush())
     entry = folder.copy(10)
@@ -67,8 +68,9 @@ def test_rule_36_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores()
     assert again.bytes_of(entry) == folder.bytes_of(entry)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.slow
-def test_rule_36_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_only_once() -> None:
+def test_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_only_once() -> None:
     for changes in count():
         folder = Folder()
         expected = content(folder.log, 14)
@@ -86,7 +88,8 @@ def test_rule_36_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_
     assert changes > 8
 
 
-def test_rule_36_at_the_bound_only_precautions_give_way_and_that_is_told() -> None:
+@pytest.mark.rules("36")
+def test_at_the_bound_only_precautions_give_way_and_that_is_told() -> None:
     folder = Folder(bytes_max=10 * BATCH_BYTES)
     dropped: list[tuple[SetAside, bool]] = []
     folder.folders.on_dropped = lambda *told: dropped.append(told)
@@ -131,7 +134,8 @@ def test_what_the_disk_cannot_read_does_not_hold_up_the_rest() -> None:
     assert folder.bytes_of(folder.copy(12)) == bytes(4 * BATCH_BYTES) + rest
 
 
-def test_rule_24_strays_are_listed_even_without_a_description_and_can_be_dropped() -> None:
+@pytest.mark.rules("24")
+def test_strays_are_listed_even_without_a_description_and_can_be_dropped() -> None:
     folder = Folder(bytes_max=0)
     entry = folder.manager.set_aside(TopicIdPartition(TOPIC_ID, 0))
     assert entry is not None and folder.entries() == [entry]

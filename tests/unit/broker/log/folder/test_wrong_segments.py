@@ -86,9 +86,10 @@ def ends_of(data: bytes) -> Sequence[int]:
     return [position + header.size_bytes for position, header in batches(data)]
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("epoch", [1, 2])
 @pytest.mark.parametrize("start", [2, 4])
-def test_rule_40_a_foreign_segment_is_noticed_after_records_were_deleted(start: int, epoch: int) -> None:
+def test_a_foreign_segment_is_noticed_after_records_were_deleted(start: int, epoch: int) -> None:
     folder = Folder()
     folder.write("abcd")
     folder.write("uvwxyz", 1, epoch=epoch)
@@ -97,9 +98,10 @@ def test_rule_40_a_foreign_segment_is_noticed_after_records_were_deleted(start: 
     assert (set_aside(folder.disk), folder.log().log_end_offset) == ([foreign], start)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed", "running"])
 @pytest.mark.parametrize("keys", ["xxxxyz", "xxxxy", "xxxxxxyz", "xxyz", "uvwxyz"])
-def test_rule_40_a_foreign_compacted_segment_of_any_size_is_noticed(keys: str, stop: str) -> None:
+def test_a_foreign_compacted_segment_of_any_size_is_noticed(keys: str, stop: str) -> None:
     folder = Folder()
     for partition, each in enumerate(("aabcde", keys)):
         folder.write(each, partition)
@@ -110,8 +112,9 @@ def test_rule_40_a_foreign_compacted_segment_of_any_size_is_noticed(keys: str, s
     assert (set_aside(folder.disk), ranges(folder.log())) == ([foreign], [(0, 6)])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("keys", ["x", "xyz"])
-def test_rule_40_a_foreign_last_segment_of_a_compacted_log_is_noticed(keys: str) -> None:
+def test_a_foreign_last_segment_of_a_compacted_log_is_noticed(keys: str) -> None:
     folder = Folder()
     for partition, each in enumerate(("cd", keys)):
         folder.write("aab", partition)
@@ -137,8 +140,9 @@ def from_neighbour(files: dict[str, bytes], *endings: str) -> dict[str, bytes]:
     return {path.replace("/t-1/", "/t-0/"): data for path, data in copied.items()}
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("base_offsets", [(9,), (3,), (3, 6, 9)])
-def test_rule_40_foreign_segments_after_the_end_of_a_clean_stop_are_set_aside(base_offsets: tuple[int, ...]) -> None:
+def test_foreign_segments_after_the_end_of_a_clean_stop_are_set_aside(base_offsets: tuple[int, ...]) -> None:
     folder = with_longer_neighbour()
     before = folder.log().read(Offset(2), max_bytes=1 << 20, end_offset=Offset(5))
     folder.restart(lambda files: from_neighbour(files, *(f"{each}.log" for each in base_offsets)))
@@ -147,7 +151,8 @@ def test_rule_40_foreign_segments_after_the_end_of_a_clean_stop_are_set_aside(ba
     assert len(set_aside(folder.disk)) == len(base_offsets)
 
 
-def test_rule_40_an_old_copy_over_the_folder_of_a_killed_broker_does_not_make_its_newest_segment_foreign() -> None:
+@pytest.mark.rules("40")
+def test_an_old_copy_over_the_folder_of_a_killed_broker_does_not_make_its_newest_segment_foreign() -> None:
     folder, old = Folder(index_interval_bytes=4096), dict[str, bytes]()
     folder.write("ab")
     folder.restart(lambda files: old.update(files) or {})
@@ -158,14 +163,16 @@ def test_rule_40_an_old_copy_over_the_folder_of_a_killed_broker_does_not_make_it
     assert (folder.log().log_end_offset, ranges(folder.log()), set_aside(folder.disk)) == (6, [(2, 4)], [])
 
 
-def test_rule_40_a_last_segment_that_continues_a_foreign_one_is_set_aside() -> None:
+@pytest.mark.rules("40")
+def test_a_last_segment_that_continues_a_foreign_one_is_set_aside() -> None:
     folder = with_longer_neighbour()
     folder.restart(lambda files: from_neighbour(files, "6.log", "6.summary", "9.log"), "killed")
     assert (folder.log().log_end_offset, ranges(folder.log())) == (5, [])
     assert len(set_aside(folder.disk)) == 2
 
 
-def test_rule_40_the_newest_segment_stays_after_a_foreign_one_with_the_bounds_of_its_predecessor() -> None:
+@pytest.mark.rules("40")
+def test_the_newest_segment_stays_after_a_foreign_one_with_the_bounds_of_its_predecessor() -> None:
     folder = Folder()
     for keys in ("ax", "by"):
         folder.manager.checkpointer.write()
@@ -180,7 +187,8 @@ def test_rule_40_the_newest_segment_stays_after_a_foreign_one_with_the_bounds_of
     assert (folder.log().log_end_offset, ranges(folder.log())) == (3, [(1, 2)])
 
 
-def test_rule_40_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
+@pytest.mark.rules("40")
+def test_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
     folder = Folder()
     folder.write("ab")
     folder.roll()
@@ -192,9 +200,10 @@ def test_rule_40_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
     assert entry.first_offset == 0  # an export leaves out what is below
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("stop", ["clean", "killed", "running"])
 @pytest.mark.parametrize(("interval", "count", "kept"), [(1, 1, 1), (1, 4, 4), (100, 4, 2), (4096, 4, 1)])
-def test_rule_39_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_index_confirms(
+def test_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_index_confirms(
     interval: int, count: int, kept: int, stop: str
 ) -> None:
     folder = Folder(interval)
@@ -210,8 +219,9 @@ def test_rule_39_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_
         folder.restart(lambda _: {}, "killed")
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("interval", [1, 100, 4096])
-def test_rule_41_an_old_version_that_ends_early_does_not_pass_for_a_cut_one(interval: int) -> None:
+def test_an_old_version_that_ends_early_does_not_pass_for_a_cut_one(interval: int) -> None:
     folder = Folder(interval)
     folder.write("abc")
     folder.roll()
@@ -236,12 +246,11 @@ def rewritten(folder: Folder) -> None:
     folder.write("wxyz", epoch=2)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
 @pytest.mark.parametrize("is_merged", [False, True])
 @pytest.mark.parametrize("change", [*map(compacted_again, ("a", "b", "d", "abcd", "z")), rewritten])
-def test_rule_40_an_old_summary_costs_no_good_file(
-    change: Callable[[Folder], None], is_merged: bool, stop: str
-) -> None:
+def test_an_old_summary_costs_no_good_file(change: Callable[[Folder], None], is_merged: bool, stop: str) -> None:
     """The tombstone gets its delete horizon, so that compaction can even make the file larger."""
     folder = Folder()
     folder.write("ab")
@@ -257,9 +266,10 @@ def test_rule_40_an_old_summary_costs_no_good_file(
     assert (content(folder.log()), set_aside(folder.disk), ranges(folder.log())) == (expected, [], [])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize(("stop", "is_rolled"), [("clean", False), ("clean", True), ("killed", True)])
 @pytest.mark.parametrize("offset", [0, 2])
-def test_rule_40_an_old_summary_is_not_trusted_because_a_rewritten_segment_has_its_size(
+def test_an_old_summary_is_not_trusted_because_a_rewritten_segment_has_its_size(
     offset: int, stop: str, is_rolled: bool
 ) -> None:
     folder = Folder(4096)
@@ -275,7 +285,8 @@ def test_rule_40_an_old_summary_is_not_trusted_because_a_rewritten_segment_has_i
     assert (content(folder.log()), folder.log().epoch_cache.entries, set_aside(folder.disk)) == expected
 
 
-def test_rule_40_an_old_summary_is_not_trusted_because_a_compacted_segment_has_its_size() -> None:
+@pytest.mark.rules("40")
+def test_an_old_summary_is_not_trusted_because_a_compacted_segment_has_its_size() -> None:
     """The delete horizon of the tombstone is so near that it takes no space."""
     folder = Folder()
     folder.log().config = folder.config = replace(folder.config, delete_retention_ms=0)
@@ -289,8 +300,9 @@ def test_rule_40_an_old_summary_is_not_trusted_because_a_compacted_segment_has_i
     assert (content(folder.log()), set_aside(folder.disk)) == (expected, [])
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
-def test_rule_41_segments_from_before_a_join_stay_and_are_marked_as_old(stop: str) -> None:
+def test_segments_from_before_a_join_stay_and_are_marked_as_old(stop: str) -> None:
     folder = Folder()
     for keys in ("ab", "ac"):
         folder.write(keys)
@@ -326,8 +338,9 @@ def with_old_files(what: str) -> Folder:
     return folder
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("what", ["segments", "all files", "segments, and no state file"])
-def test_rule_41_a_start_that_is_killed_at_any_step_does_not_forget_stale_segments(what: str) -> None:
+def test_a_start_that_is_killed_at_any_step_does_not_forget_stale_segments(what: str) -> None:
     folder = with_old_files(what)
     stopped = folder.disk.copy()
     folder.start()
@@ -345,7 +358,8 @@ def test_rule_41_a_start_that_is_killed_at_any_step_does_not_forget_stale_segmen
         assert stored._replace(generation=expected.generation) == expected, changes
 
 
-def test_rule_41_a_folder_that_is_an_old_copy_as_a_whole_is_not_in_doubt() -> None:
+@pytest.mark.rules("41")
+def test_a_folder_that_is_an_old_copy_as_a_whole_is_not_in_doubt() -> None:
     folder = Folder()
     folder.write("aab")
     folder.compact()
@@ -359,8 +373,9 @@ def test_rule_41_a_folder_that_is_an_old_copy_as_a_whole_is_not_in_doubt() -> No
     assert (content(log), log.state.is_in_doubt, log.state.cleaned_by) == (expected, False, 3)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_state_lost", [False, True])
-def test_rule_40_an_old_summary_costs_no_segment_if_only_the_checkpoint_shows_its_age(is_state_lost: bool) -> None:
+def test_an_old_summary_costs_no_segment_if_only_the_checkpoint_shows_its_age(is_state_lost: bool) -> None:
     folder = Folder()
     folder.write("aabc")
     folder.roll()
@@ -371,7 +386,8 @@ def test_rule_40_an_old_summary_costs_no_segment_if_only_the_checkpoint_shows_it
     assert (content(folder.log()), set_aside(folder.disk), ranges(folder.log())) == (expected, [], [])
 
 
-def test_rule_40_a_summary_that_a_power_cut_brings_back_after_a_swap_costs_no_segment() -> None:
+@pytest.mark.rules("40")
+def test_a_summary_that_a_power_cut_brings_back_after_a_swap_costs_no_segment() -> None:
     """The disk may keep the new segment's name, and lose the removal of the old summary."""
     for changes in count():
         folder = Folder()
@@ -390,8 +406,9 @@ def test_rule_40_a_summary_that_a_power_cut_brings_back_after_a_swap_costs_no_se
         assert (set_aside(folder.disk), ranges(folder.log()), folder.log().state.is_in_doubt) == ([], [], False)
 
 
+@pytest.mark.rules("41")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
-def test_rule_41_a_generation_that_a_full_disk_did_not_take_is_no_sign_of_old_files(stop: str) -> None:
+def test_a_generation_that_a_full_disk_did_not_take_is_no_sign_of_old_files(stop: str) -> None:
     folder = Folder()
     folder.write("aabc")
     folder.compact()
@@ -435,7 +452,8 @@ def test_a_compaction_renews_the_summaries_once_however_it_ends(fails: bool, mon
     assert {summary.generation for summary in summaries} == {log.state.stored.generation}
 
 
-def test_rule_40_the_old_summaries_that_a_killed_compaction_leaves_are_no_sign_of_old_files() -> None:
+@pytest.mark.rules("40")
+def test_the_old_summaries_that_a_killed_compaction_leaves_are_no_sign_of_old_files() -> None:
     for changes in count():
         folder = with_segments_to_compact(3)
         folder.disk.changes_until_kill = changes

@@ -122,7 +122,8 @@ def test_a_truncation_forgets_the_markers_that_it_removes() -> None:
     assert aborted(log, 0, log.log_end_offset) == [(8, 5)]
 
 
-def test_rule_18_entries_past_the_recovery_point_are_made_again_from_the_batches() -> None:
+@pytest.mark.rules("18")
+def test_entries_past_the_recovery_point_are_made_again_from_the_batches() -> None:
     """A power cut may restore an index, or a part of it, that was written before a truncation."""
     disk = FakeFileSystem()
     log = new_log(disk, LARGE)
@@ -170,7 +171,8 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     assert aborted(from_batches, 0, from_batches.log_end_offset) == found
 
 
-def test_rule_18_entries_are_on_the_disk_before_the_recovery_point_passes_them() -> None:
+@pytest.mark.rules("18")
+def test_entries_are_on_the_disk_before_the_recovery_point_passes_them() -> None:
     disk = FakeFileSystem()
 
     async def main() -> None:

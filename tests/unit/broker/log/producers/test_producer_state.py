@@ -56,7 +56,8 @@ def states() -> States:
     return States()
 
 
-def test_rule_17_a_duplicate_of_the_last_five_gets_its_first_offset(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_duplicate_of_the_last_five_gets_its_first_offset(states: States) -> None:
     given_offsets = [states.produce(number * 2, 2) for number in range(7)]
     assert given_offsets == [0, 2, 4, 6, 8, 10, 12]
     for number in range(2, 7):
@@ -68,14 +69,16 @@ def test_rule_17_a_duplicate_of_the_last_five_gets_its_first_offset(states: Stat
     assert states.end == 14
 
 
-def test_rule_17_a_gap_is_an_error(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_gap_is_an_error(states: States) -> None:
     states.produce(0)
     with pytest.raises(OutOfOrderSequenceNumberError):
         states.produce(2)
     assert states.produce(1) == 1
 
 
-def test_rule_17_an_older_epoch_is_fenced(states: States) -> None:
+@pytest.mark.rules("17")
+def test_an_older_epoch_is_fenced(states: States) -> None:
     states.produce(0, epoch=4)
     with pytest.raises(InvalidProducerEpochError):
         states.produce(1, epoch=3)
@@ -83,7 +86,8 @@ def test_rule_17_an_older_epoch_is_fenced(states: States) -> None:
         states.produce(0, epoch=3)
 
 
-def test_rule_17_a_new_epoch_begins_at_zero(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_new_epoch_begins_at_zero(states: States) -> None:
     states.produce(0)
     states.produce(1)
     with pytest.raises(OutOfOrderSequenceNumberError):
@@ -92,7 +96,8 @@ def test_rule_17_a_new_epoch_begins_at_zero(states: States) -> None:
     assert states.produce(0, epoch=1) == 2
 
 
-def test_rule_17_sequences_wrap(states: States) -> None:
+@pytest.mark.rules("17")
+def test_sequences_wrap(states: States) -> None:
     states.produce(LAST - 1, 3, leader_epoch=0)  # LAST - 1, LAST, 0
     assert states.produce(1) == 3
     assert states.produce(LAST - 1, 3) == 0
@@ -101,7 +106,8 @@ def test_rule_17_sequences_wrap(states: States) -> None:
     assert other.produce(0) == 1
 
 
-def test_rule_17_a_producer_that_was_never_here_begins_at_zero_under_a_later_leader(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_producer_that_was_never_here_begins_at_zero_under_a_later_leader(states: States) -> None:
     """Its earlier batches went to an earlier leader and are lost; an ack of this batch would suggest otherwise."""
     with pytest.raises(OutOfOrderSequenceNumberError, match=r"producer 7 .* sequence number 3, .* no earlier records"):
         states.produce(3)
@@ -111,12 +117,14 @@ def test_rule_17_a_producer_that_was_never_here_begins_at_zero_under_a_later_lea
         states.produce(1, producer_id=8)
 
 
-def test_rule_17_a_first_leader_takes_an_unknown_producer_anywhere(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_first_leader_takes_an_unknown_producer_anywhere(states: States) -> None:
     """As in Kafka. This happens when a topic is deleted and created again while a producer uses it."""
     assert states.produce(55, epoch=3, leader_epoch=0) == 0
 
 
-def test_rule_17_one_that_may_have_been_forgotten_may_begin_anywhere(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_producer_that_may_have_been_forgotten_may_begin_anywhere(states: States) -> None:
     states.produce(0, producer_id=20)
     states.produce(0, producer_id=30)
     for now in (0, 1000):
@@ -131,7 +139,8 @@ def test_rule_17_one_that_may_have_been_forgotten_may_begin_anywhere(states: Sta
         states.produce(1, producer_id=31)
 
 
-def test_rule_17_of_too_many_the_one_that_has_not_written_for_longest_is_forgotten(
+@pytest.mark.rules("17")
+def test_the_longest_idle_producer_is_forgotten_when_there_are_too_many(
     states: States, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 3)
@@ -155,10 +164,9 @@ def test_of_too_many_none_is_forgotten_that_has_a_transaction_open(monkeypatch: 
     assert list(states) == [0, 3, 4]
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize("snapshots", [True, False])
-def test_rule_17_a_restart_and_a_follower_forget_the_same_producers(
-    monkeypatch: pytest.MonkeyPatch, snapshots: bool
-) -> None:
+def test_a_restart_and_a_follower_forget_the_same_producers(monkeypatch: pytest.MonkeyPatch, snapshots: bool) -> None:
     monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 5)
     disk = FakeFileSystem()
     log, follower = new_log(disk), new_log(FakeFileSystem())
@@ -189,8 +197,9 @@ def test_a_snapshot_of_too_many_in_another_order_keeps_who_wrote_last(
     assert (list(decoded), decoded.forgotten_up_to) == ([12, 10], 11)
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize(("start", "mark"), [(0, NO_PRODUCER), (1, ANY_PRODUCER)])
-def test_rule_17_a_log_that_starts_over_past_zero_may_lack_any_producer(states: States, start: int, mark: int) -> None:
+def test_a_log_that_starts_over_past_zero_may_lack_any_producer(states: States, start: int, mark: int) -> None:
     assert ProducerStates(start).forgotten_up_to == mark
     states.produce(0)
     states.states.clear(Offset(start))
@@ -210,7 +219,8 @@ def test_what_a_follower_records_is_never_refused() -> None:
     assert entry is not None and entry.epoch == 6 and len(entry.batches) == 1
 
 
-def test_rule_28_idle_producers_expire_by_the_monotonic_clock(states: States) -> None:
+@pytest.mark.rules("28")
+def test_idle_producers_expire_by_the_monotonic_clock(states: States) -> None:
     states.produce(0)
     assert states.states.expire(0, 1000) == 0
     assert states.states.expire(999, 1000) == 0
@@ -240,7 +250,8 @@ def test_the_snapshot_is_kafkas(states: States) -> None:
     assert states.states.encode()[6:].startswith(struct.pack(">iqhiqiqiq", 1, 7, 0, 5, 2, 0, 1000, -1, -1))
 
 
-def test_rule_17_a_snapshot_says_whom_it_may_lack_and_one_of_kafkas_may_lack_any(states: States) -> None:
+@pytest.mark.rules("17")
+def test_a_snapshot_says_whom_it_may_lack_and_one_of_kafkas_may_lack_any(states: States) -> None:
     states.produce(0)
     states.produce(1)
     for mark in (NO_PRODUCER, 12, ANY_PRODUCER):
@@ -280,8 +291,9 @@ def test_snapshots_come_back_and_damage_is_noticed(
         ProducerStates.decode(bytes(damaged), Offset(0))
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize("clean", [True, False])
-def test_rule_17_all_five_are_known_after_a_restart(clean: bool) -> None:
+def test_the_last_five_batches_are_known_after_a_restart(clean: bool) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     for number in range(30):
@@ -297,7 +309,8 @@ def test_rule_17_all_five_are_known_after_a_restart(clean: bool) -> None:
     assert append(again, b"next", producer_id=4, base_sequence=30).base_offset == 30
 
 
-def test_rule_17_truncation_takes_the_state_back() -> None:
+@pytest.mark.rules("17")
+def test_truncation_takes_the_state_back() -> None:
     log = new_log(FakeFileSystem())
     for number in range(30):
         append(log, b"%d" % number, producer_id=4, base_sequence=number)
@@ -309,7 +322,8 @@ def test_rule_17_truncation_takes_the_state_back() -> None:
     assert append(log, b"any", epoch=1, producer_id=4, base_sequence=77).base_offset == 100
 
 
-def test_rule_17_retention_forgets_no_producer() -> None:
+@pytest.mark.rules("17")
+def test_retention_forgets_no_producer() -> None:
     log = new_log(FakeFileSystem())
     for number in range(30):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10, timestamp=number)
@@ -320,7 +334,8 @@ def test_rule_17_retention_forgets_no_producer() -> None:
     log.close()
 
 
-def test_rule_17_a_producer_whose_batches_were_all_cut_off_begins_at_zero() -> None:
+@pytest.mark.rules("17")
+def test_a_producer_whose_batches_were_all_cut_off_begins_at_zero() -> None:
     log = new_log(FakeFileSystem())
     for number in range(20):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10)
@@ -331,9 +346,10 @@ def test_rule_17_a_producer_whose_batches_were_all_cut_off_begins_at_zero() -> N
     assert append(log, b"first", epoch=1, producer_id=1, base_sequence=0).base_offset == 0
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("snapshots", [True, False])
-def test_rule_17_a_restart_knows_who_was_never_here(clean: bool, snapshots: bool) -> None:
+def test_a_restart_knows_who_was_never_here(clean: bool, snapshots: bool) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     for number in range(30):
@@ -348,8 +364,9 @@ def test_rule_17_a_restart_knows_who_was_never_here(clean: bool, snapshots: bool
     assert append(again, b"first", epoch=1, producer_id=5, base_sequence=0).base_offset == 30
 
 
+@pytest.mark.rules("17")
 @pytest.mark.parametrize("snapshots", [True, False])
-def test_rule_17_without_a_snapshot_what_retention_took_may_have_held_any_producer(snapshots: bool) -> None:
+def test_without_a_snapshot_what_retention_took_may_have_held_any_producer(snapshots: bool) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     for number in range(30):

@@ -21,12 +21,13 @@ def decided(
     return decide_epochs(runs, cache, None if latest is None else EpochEntry._make(latest), unsynced_from)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize(
     "checkpoint",
     [None, [(1, 0), (4, 5)], [(0, 0), (6, 5)], [(0, 0), (4, 7)], [(0, 0)]],
     ids=["missing", "first epoch", "last epoch", "offset", "older"],
 )
-def test_rule_40_the_batches_win_over_the_checkpoint(checkpoint: Pairs | None) -> None:
+def test_the_batches_win_over_the_checkpoint(checkpoint: Pairs | None) -> None:
     verdict = decided([(0, 5), (4, 2), (4, 3)], checkpoint)
     assert (verdict.cache.entries, verdict.is_rebuilt) == (((0, 0), (4, 5)), True)
     assert (list(verdict.restamped), verdict.cut, verdict.doubt_from) == ([], None, None)
@@ -37,11 +38,10 @@ def test_one_batch_wins_where_the_checkpoint_only_moves_the_start_of_an_epoch() 
     assert (verdict.cache.entries, list(verdict.restamped)) == (((0, 0), (1, 4)), [])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("checkpoint", [None, [(2, 0)]])
 @pytest.mark.parametrize("epoch", [0, 3, 2 + 2**20])
-def test_rule_40_one_batch_that_is_out_of_order_gets_the_epoch_of_its_neighbours(
-    checkpoint: Pairs | None, epoch: int
-) -> None:
+def test_one_batch_that_is_out_of_order_gets_the_epoch_of_its_neighbours(checkpoint: Pairs | None, epoch: int) -> None:
     verdict = decided([(2, 4), (epoch, 1), (2, 5)], checkpoint)
     assert verdict.cache.entries == ((2, 0),)
     assert [(run.base_offset, run.epoch) for run in verdict.restamped] == [(4, 2)]
@@ -54,9 +54,10 @@ def test_a_last_batch_in_doubt_gets_the_lower_epoch_unless_the_folder_knows_the_
     assert (verdict.cache.entries, verdict.doubt_from) == (((2, 0), (3, 4)), None)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("checkpoint", [[(1, 0), (2, 4)], [(1, 0)]], ids=["new checkpoint", "old checkpoint"])
 @pytest.mark.parametrize("latest", [None, (2, 4)])
-def test_rule_18_old_batches_that_a_power_cut_has_mixed_with_new_ones_end_the_log(
+def test_old_batches_that_a_power_cut_has_mixed_with_new_ones_end_the_log(
     checkpoint: Pairs, latest: tuple[int, int] | None
 ) -> None:
     """The log was truncated to 4, and epoch 2 has written from there on."""
@@ -64,11 +65,13 @@ def test_rule_18_old_batches_that_a_power_cut_has_mixed_with_new_ones_end_the_lo
     assert verdict.cut is not None and verdict.cut.base_offset == (4 if len(checkpoint) == 2 else 5)
 
 
-def test_rule_40_unsynced_batches_win_if_the_folder_knows_their_epoch() -> None:
+@pytest.mark.rules("40")
+def test_unsynced_batches_win_if_the_folder_knows_their_epoch() -> None:
     verdict = decided([(0, 9)], [(1, 0)], latest=(0, 0), unsynced_from=0)
     assert (verdict.cache.entries, verdict.cut) == (((0, 0),), None)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("after", [5, 9], ids=["damaged batches", "a missing segment"])
 @pytest.mark.parametrize(
     ("headers", "entries"),
@@ -82,7 +85,7 @@ def test_rule_40_unsynced_batches_win_if_the_folder_knows_their_epoch() -> None:
     ],
     ids=["none", "all", "the first", "not the first", "too new", "too long"],
 )
-def test_rule_39_an_epoch_reaches_into_damage_only_as_far_as_headers_say(
+def test_an_epoch_reaches_into_damage_only_as_far_as_headers_say(
     after: int, headers: list[tuple[int, int, int]], entries: Pairs
 ) -> None:
     damaged = [EpochRun(epoch, first, first, end) for epoch, first, end in headers]

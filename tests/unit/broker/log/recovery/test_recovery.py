@@ -53,8 +53,9 @@ def _check_prefix(log: PartitionLog, intact: bytes) -> None:
     assert offsets(content(log))[-1] == (before, before + 1)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.slow
-def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
+def test_kill_at_every_byte_leaves_a_prefix() -> None:
     intact, log = _expected(12)
     assert log.segment_count >= 3
     previous = -1
@@ -80,8 +81,9 @@ def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
     assert previous > 0
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(60))
-def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
+def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
     random = Random(seed)
     intact, _ = _expected()
     disk = FakeFileSystem()
@@ -107,7 +109,8 @@ def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int)
     _check_prefix(again, intact)
 
 
-def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
+@pytest.mark.rules("18")
+def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
     log = new_log(FakeFileSystem())
     _fill(log, 10)
     log.flusher.flush_now(log.log_end_offset)
@@ -121,8 +124,9 @@ def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_
     assert checkpoints[0] == (log.log_end_offset, intact)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(20))
-def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
+def test_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log, 10)
@@ -133,9 +137,10 @@ def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed
     assert reopened(disk).log_end_offset in (0, 100)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.parametrize("flushed", [0, 3, 12])
-def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flushed: int) -> None:
+def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flushed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     disk.sync_folder("/data")
@@ -152,8 +157,9 @@ def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: i
     _check_prefix(again, intact)
 
 
+@pytest.mark.rules("18")
 @pytest.mark.slow
-def test_rule_18_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
+def test_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
     intact, expected = _expected()
     disk = FakeFileSystem()
     _fill(new_log(disk))
@@ -308,7 +314,8 @@ def test_indexes_are_rebuilt(clean: bool, suffix: str, damage: str) -> None:
     assert content(again).startswith(before)
 
 
-def test_rule_14_epochs_that_recovery_has_from_the_batches_are_written_down() -> None:
+@pytest.mark.rules("14")
+def test_epochs_that_recovery_has_from_the_batches_are_written_down() -> None:
     """A follower without any epoch never learns where its log diverges from the leader's."""
     disk = FakeFileSystem()
     log = new_log(disk)
@@ -320,8 +327,9 @@ def test_rule_14_epochs_that_recovery_has_from_the_batches_are_written_down() ->
     assert reopened(disk, clean=True, recovery_point=1).epoch_cache.entries == ((3, 0),)
 
 
+@pytest.mark.rules("12")
 @pytest.mark.parametrize("clean", [True, False])
-def test_rule_12_a_log_of_which_all_was_deleted_still_knows_its_last_epoch(clean: bool) -> None:
+def test_a_log_of_which_all_was_deleted_still_knows_its_last_epoch(clean: bool) -> None:
     """Otherwise no leader could tell it that its log diverges, and it would append after its own last records."""
     disk = FakeFileSystem()
     log = new_log(disk)
@@ -479,8 +487,9 @@ def test_a_clean_start_forgets_such_an_epoch_without_waiting_for_the_disk() -> N
         assert reopened(disk, clean=True, recovery_point=1).epoch_cache.entries == ((2, 0),)
 
 
+@pytest.mark.rules("14")
 @pytest.mark.parametrize("epoch", [2, 4, 6, 10])
-def test_rule_14_the_next_append_removes_that_epoch_from_the_checkpoint(epoch: int) -> None:
+def test_the_next_append_removes_that_epoch_from_the_checkpoint(epoch: int) -> None:
     disk = _with_a_last_epoch_without_batches()
     log = reopened(disk, clean=True, recovery_point=1)
     append(log, epoch=epoch)
@@ -500,8 +509,9 @@ def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector()
     assert reopened(disk).epoch_cache.entries == log.epoch_cache.entries
 
 
+@pytest.mark.rules("18")
 @pytest.mark.parametrize("closes", [False, True])
-def test_rule_18_a_flush_syncs_an_epoch_that_a_killed_process_has_not_synced(closes: bool) -> None:
+def test_a_flush_syncs_an_epoch_that_a_killed_process_has_not_synced(closes: bool) -> None:
     disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
     log = new_log(disk)
     append(log, epoch=1)

@@ -61,8 +61,9 @@ ROWS: dict[str, tuple[Facts, Verdict]] = {
 }
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("case", ROWS)
-def test_rule_40_the_verdict_of_each_row(case: str) -> None:
+def test_the_verdict_of_each_row(case: str) -> None:
     facts, verdict = ROWS[case]
     assert decide(facts) is verdict
 
@@ -93,18 +94,21 @@ def every(kind: Any) -> Iterator[Any]:
     return (kind(**dict(zip(names, each, strict=True))) for each in product(*values))
 
 
-def test_rule_40_a_segment_is_only_trusted_if_it_was_synced_and_matches_its_own_summary() -> None:
+@pytest.mark.rules("40")
+def test_a_segment_is_only_trusted_if_it_was_synced_and_matches_its_own_summary() -> None:
     for facts in every(SegmentFacts):
         if decide(facts) is TRUST:
             assert facts.is_synced and facts.content is Content.SAME
             assert facts.summary in (Summary.CURRENT, Summary.OLD)
 
 
-def test_rule_40_an_old_summary_never_costs_a_segment() -> None:
+@pytest.mark.rules("40")
+def test_an_old_summary_never_costs_a_segment() -> None:
     assert {decide(facts) for facts in every(SegmentFacts) if facts.summary is Summary.OLD} == {TRUST, REBUILD}
 
 
-def test_rule_45_a_log_is_never_cut_at_damage_that_committed_records_may_follow() -> None:
+@pytest.mark.rules("45")
+def test_a_log_is_never_cut_at_damage_that_committed_records_may_follow() -> None:
     for facts in every(DamageFacts):
         if facts.has_offsets and facts.committed_may_follow and not facts.is_last:
             assert decide(facts) is REPAIR

@@ -182,7 +182,8 @@ def test_compaction_waits_for_a_descriptor_before_it_puts_a_segment_in_place() -
     assert table(cleaned.log) == expected
 
 
-def test_rule_18_no_log_loses_its_file_to_another_while_it_is_recovered() -> None:
+@pytest.mark.rules("18")
+def test_no_log_loses_its_file_to_another_while_it_is_recovered() -> None:
     """Several threads recover more logs than there are file descriptors."""
 
     class SlowFirst(FakeFileSystem):

@@ -53,8 +53,9 @@ def _offsets(ranges: list[DamagedRange]) -> list[tuple[int, int]]:
     return [(each.first_offset, each.end_offset) for each in ranges]
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("number", [0, 1, 3])
-def test_rule_39_any_flipped_bit_costs_exactly_its_batch(number: int) -> None:
+def test_any_flipped_bit_costs_exactly_its_batch(number: int) -> None:
     bases = [100, 102, 104, 106]
     for bit in range(8 * SIZE):
         data = _file(bases)
@@ -65,8 +66,9 @@ def test_rule_39_any_flipped_bit_costs_exactly_its_batch(number: int) -> None:
         assert (damaged.position, damaged.end_position) == (number * SIZE, (number + 1) * SIZE)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("damaged_count", [1, 2])
-def test_rule_39_the_last_batch_does_not_move_the_log_end_against_the_headers_before_it(damaged_count: int) -> None:
+def test_the_last_batch_does_not_move_the_log_end_against_the_headers_before_it(damaged_count: int) -> None:
     data = _file([100, 102, 104, 106])
     for number in range(3 - damaged_count, 3):
         data[(number + 1) * SIZE - 3] ^= 1
@@ -76,7 +78,8 @@ def test_rule_39_the_last_batch_does_not_move_the_log_end_against_the_headers_be
     assert (intact[-1], _offsets([damaged]), damaged.end_position) == (end_offset - 2, [(end_offset,) * 2], len(data))
 
 
-def test_rule_39_a_flipped_bit_before_the_last_batch_does_not_cost_that_one() -> None:
+@pytest.mark.rules("39")
+def test_a_flipped_bit_before_the_last_batch_does_not_cost_that_one() -> None:
     for bit in range(8 * SIZE):
         data = _file([100, 102, 104])
         data[SIZE + bit // 8] ^= 1 << bit % 8
@@ -128,7 +131,8 @@ def test_in_a_compacted_log_a_base_offset_is_checked_against_the_neighbours_and_
     assert _scan(_file([100, 110, 120, 130]), 132, gaps=True, indexed={SIZE: 239})[1] == [], "the index is wrong"
 
 
-def test_rule_39_a_batch_that_was_written_to_the_wrong_place_does_not_pass_for_one_after_a_gap() -> None:
+@pytest.mark.rules("39")
+def test_a_batch_that_was_written_to_the_wrong_place_does_not_pass_for_one_after_a_gap() -> None:
     data = bytearray(_file([100, 120, 120, 130]))
     data[2 * SIZE : 2 * SIZE + 20] = bytes(20)  # it was longer than the batch that it has overwritten
     assert _offsets(_scan(data, 132, gaps=True, indexed={SIZE: 111})[1]) == [(102, 130)]

@@ -139,6 +139,7 @@ def test_offsets_inside_a_batch_count_up(count: int, config: TopicConfig) -> Non
         ]
 
 
+@pytest.mark.buffers("decompression")
 def test_one_batch_is_prepared_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     from klamm.broker.replication.batches import batch_preparation
 

@@ -69,10 +69,11 @@ async def start_over(replicas: Replicas) -> None:
     replicas[2].fetch_again()
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize(("path", "is_open"), [(FIRST, False), (FOLDER, False), (FOLDER, True)])
 @pytest.mark.parametrize("is_rolled", [False, True])
 @pytest.mark.parametrize("change", [flush, truncate, truncate_all, start_over])
-def test_rule_40_a_change_of_a_log_that_has_lost_files_does_not_fail_it(
+def test_a_change_of_a_log_that_has_lost_files_does_not_fail_it(
     change: Callable[[Replicas], Awaitable[None]], is_rolled: bool, path: str, is_open: bool
 ) -> None:
     async def test(replicas: Replicas) -> None:
@@ -85,9 +86,10 @@ def test_rule_40_a_change_of_a_log_that_has_lost_files_does_not_fail_it(
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize(("path", "is_open"), [(FIRST, False), (FOLDER, False), (FOLDER, True)])
 @pytest.mark.parametrize("rolls", [False, True])
-def test_rule_40_an_append_or_a_roll_begins_the_repair(rolls: bool, path: str, is_open: bool) -> None:
+def test_an_append_or_a_roll_begins_the_repair(rolls: bool, path: str, is_open: bool) -> None:
     async def test(replicas: Replicas) -> None:
         lose(replicas, path, is_open=is_open)
         if rolls or is_open:
@@ -97,7 +99,8 @@ def test_rule_40_an_append_or_a_roll_begins_the_repair(rolls: bool, path: str, i
     simulated(test)
 
 
-def test_rule_40_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
+@pytest.mark.rules("40")
+def test_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
     async def test(replicas: Replicas) -> None:
         log, now_ms = replicas[2].log, replicas.world.now_ms
         log.roll(now_ms)
@@ -111,7 +114,8 @@ def test_rule_40_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
     simulated(test)
 
 
-def test_rule_40_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
+@pytest.mark.rules("40")
+def test_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
     async def test(replicas: Replicas) -> None:
         log, broker = replicas[2].log, replicas.world.brokers[BrokerId(2)]
         log.on_flush_wanted = None
@@ -128,8 +132,9 @@ def test_rule_40_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
     simulated(test)
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("path", [FIRST, FOLDER])
-def test_rule_40_a_stop_writes_deleted_segments_again_while_they_are_open(path: str) -> None:
+def test_a_stop_writes_deleted_segments_again_while_they_are_open(path: str) -> None:
     async def test(replicas: Replicas) -> None:
         records = records_of(replicas, 2)
         lose(replicas, path, is_open=True)
@@ -150,9 +155,10 @@ async def move_away_and_back(replicas: Replicas) -> None:
     replicas.world.reassign("t", 0, [1, 2, 3])
 
 
+@pytest.mark.rules("40")
 @pytest.mark.parametrize("is_noticed", [False, True])
 @pytest.mark.parametrize("replace", [create_again, move_away_and_back])
-def test_rule_40_a_replica_that_has_lost_its_folder_makes_way_for_a_new_one(
+def test_a_replica_that_has_lost_its_folder_makes_way_for_a_new_one(
     replace: Callable[[Replicas], Awaitable[None]], is_noticed: bool
 ) -> None:
     async def test(replicas: Replicas) -> None:
@@ -171,7 +177,8 @@ def test_rule_40_a_replica_that_has_lost_its_folder_makes_way_for_a_new_one(
     simulated(test)
 
 
-def test_rule_40_nothing_is_listed_as_set_aside_for_a_folder_that_is_gone() -> None:
+@pytest.mark.rules("40")
+def test_nothing_is_listed_as_set_aside_for_a_folder_that_is_gone() -> None:
     async def test(replicas: Replicas) -> None:
         logs, key = replicas.world.brokers[BrokerId(2)].log_manager, replicas[2].topic_id_partition
         assert logs is not None
@@ -183,7 +190,8 @@ def test_rule_40_nothing_is_listed_as_set_aside_for_a_folder_that_is_gone() -> N
     simulated(test)
 
 
-def test_rule_44_the_status_promises_no_repair_of_a_log_that_has_failed() -> None:
+@pytest.mark.rules("44")
+def test_the_status_promises_no_repair_of_a_log_that_has_failed() -> None:
     async def test(replicas: Replicas) -> None:
         disk_of(replicas).fail_next("sync", errno.EIO, path_end=".log")
         with pytest.raises(KafkaStorageError):
@@ -197,8 +205,9 @@ def test_rule_44_the_status_promises_no_repair_of_a_log_that_has_failed() -> Non
     simulated(test)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("first", [0, 1], ids=["from the start", "in the middle"])
-def test_rule_39_segments_in_a_row_are_repaired_although_no_file_has_their_epochs(first: int) -> None:
+def test_segments_in_a_row_are_repaired_although_no_file_has_their_epochs(first: int) -> None:
     async def test(replicas: Replicas) -> None:
         world, broker = replicas.world, replicas.world.brokers[BrokerId(2)]
         for number in range(4):

@@ -88,7 +88,8 @@ def simulated(test: Callable[[Replicas], Coroutine[Any, Any, None]], brokers: tu
     run_virtual(main)
 
 
-def test_rule_39_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> None:
+@pytest.mark.rules("39")
+def test_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> None:
     async def test(replicas: Replicas) -> None:
         intact = bytes(replicas.file(1))
         replicas.damage(1, 3, 4, 5)
@@ -106,7 +107,8 @@ def test_rule_39_a_range_is_put_together_from_peers_that_are_damaged_themselves(
     simulated(test)
 
 
-def test_rule_39_the_scrub_finds_a_flipped_bit_on_a_follower() -> None:
+@pytest.mark.rules("39")
+def test_the_scrub_finds_a_flipped_bit_on_a_follower() -> None:
     async def test(replicas: Replicas) -> None:
         replicas.damage(2, 4)
         await replicas.world.until(lambda: replicas.file(2) == replicas.file(1))
@@ -114,7 +116,8 @@ def test_rule_39_the_scrub_finds_a_flipped_bit_on_a_follower() -> None:
     simulated(test)
 
 
-def test_rule_39_without_an_intact_copy_consumers_get_an_error_until_the_operator_gives_the_range_up() -> None:
+@pytest.mark.rules("39")
+def test_without_an_intact_copy_consumers_get_an_error_until_the_operator_gives_the_range_up() -> None:
     async def test(replicas: Replicas) -> None:
         replicas.damage(1, 3, 4, 5)
         replicas.damage(2, 4)
@@ -133,7 +136,8 @@ def test_rule_39_without_an_intact_copy_consumers_get_an_error_until_the_operato
     simulated(test, (1, 2))
 
 
-def test_rule_39_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent() -> None:
+@pytest.mark.rules("39")
+def test_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent() -> None:
     async def test(replicas: Replicas) -> None:
         replicas.world.cut(1, 2, break_streams=True)
         replicas.damage(1, 3)
@@ -149,7 +153,8 @@ def test_rule_39_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent(
     simulated(test, (1, 2))
 
 
-def test_rule_39_a_leader_that_cannot_write_its_repair_hands_over_to_an_intact_replica_and_stays_in_sync() -> None:
+@pytest.mark.rules("39")
+def test_a_leader_that_cannot_write_its_repair_hands_over_to_an_intact_replica_and_stays_in_sync() -> None:
     async def test(replicas: Replicas) -> None:
         for number in (1, 2):
             disk = replicas.world.brokers[BrokerId(number)].disk
@@ -169,7 +174,8 @@ def test_rule_39_a_leader_that_cannot_write_its_repair_hands_over_to_an_intact_r
     simulated(test)
 
 
-def test_rule_39_a_damaged_batch_that_no_follower_has_yet_goes_with_the_leadership() -> None:
+@pytest.mark.rules("39")
+def test_a_damaged_batch_that_no_follower_has_yet_goes_with_the_leadership() -> None:
     async def test(replicas: Replicas) -> None:
         assert await replicas.produce(acks=1) is ErrorCode.NONE
         replicas.damage(1, COUNT)
@@ -210,11 +216,10 @@ async def _restart_without_epochs(replicas: Replicas, offset: int, *, has_header
     await asyncio.sleep(30)
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("later_epochs", [1, 2])
 @pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
-def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_intact_copy(
-    has_header: bool, later_epochs: int
-) -> None:
+def test_damage_before_a_new_epoch_does_not_cost_the_only_intact_copy(has_header: bool, later_epochs: int) -> None:
     """Without its epoch checkpoint, only the header of the damaged batch tells the leader where the old epoch ends."""
 
     async def test(replicas: Replicas) -> None:
@@ -233,8 +238,9 @@ def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_intact_copy(
     simulated(test, (1, 2))
 
 
+@pytest.mark.rules("39")
 @pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
-def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(has_header: bool) -> None:
+def test_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(has_header: bool) -> None:
     """The damaged batch is the only one of its epoch, so without the checkpoint no intact batch tells of that epoch."""
 
     async def test(replicas: Replicas) -> None:
@@ -252,8 +258,9 @@ def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(
     simulated(test, (1, 2))
 
 
+@pytest.mark.rules("37")
 @pytest.mark.parametrize("hit", [2, 3])
-def test_rule_37_a_log_that_is_repaired_without_a_leader_is_compared_again(hit: int) -> None:
+def test_a_log_that_is_repaired_without_a_leader_is_compared_again(hit: int) -> None:
     """Until then it only guesses where an epoch began, and seems to diverge from the log of broker 1."""
 
     async def test(replicas: Replicas) -> None:

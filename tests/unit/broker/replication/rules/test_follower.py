@@ -62,7 +62,8 @@ def test_records_that_continue_the_log_are_appended() -> None:
     assert decide(EPOCH, log([(1, 0)], 40), response(40)) == AppendRecords()
 
 
-def test_rule_11_an_answer_of_another_epoch_is_dropped() -> None:
+@pytest.mark.rules("11")
+def test_an_answer_of_another_epoch_is_dropped() -> None:
     for error in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.FENCED_LEADER_EPOCH):
         assert decide(EPOCH, log([(1, 0)], 40), response(40, epoch=8, error=error)) == Discard()
 
@@ -72,23 +73,27 @@ def test_an_answer_to_an_older_position_is_asked_again() -> None:
     assert decide(EPOCH, log([(1, 0)], 40), response(30, error=ErrorCode.OFFSET_OUT_OF_RANGE)) == AskAgain()
 
 
-def test_rule_12_truncates_to_the_nearer_end_of_a_shared_epoch() -> None:
+@pytest.mark.rules("12")
+def test_truncates_to_the_nearer_end_of_a_shared_epoch() -> None:
     assert decide(EPOCH, log([(1, 0), (3, 20)], 40), response(40, diverging=(3, 30))) == TruncateTo(Offset(30))
     # The follower's epoch 3 ended earlier: its records from epoch 4 are not the leader's.
     assert decide(EPOCH, log([(1, 0), (3, 20), (4, 25)], 40), response(40, diverging=(3, 30))) == TruncateTo(Offset(25))
 
 
-def test_rule_12_without_the_reported_epoch_it_truncates_to_its_largest_smaller_one_and_asks_again() -> None:
+@pytest.mark.rules("12")
+def test_without_the_reported_epoch_it_truncates_to_its_largest_smaller_one_and_asks_again() -> None:
     # KIP-279: the leader has epoch 3, the follower 2 and 4. They agree at most on the follower's epoch 2.
     assert decide(EPOCH, log([(2, 0), (4, 25)], 40), response(40, diverging=(3, 38))) == TruncateTo(Offset(25))
 
 
-def test_rule_14_truncation_at_the_log_end_is_carried_out_for_the_epochs_sake() -> None:
+@pytest.mark.rules("14")
+def test_truncation_at_the_log_end_is_carried_out_for_the_epochs_sake() -> None:
     # KAFKA-10706: a leader of epoch 4 that was deposed before its first append.
     assert decide(EPOCH, log([(2, 0), (4, 40)], 40), response(40, diverging=(2, 40))) == TruncateTo(Offset(40))
 
 
-def test_rule_12_two_round_trips_agree() -> None:
+@pytest.mark.rules("12")
+def test_two_round_trips_agree() -> None:
     # Fast failovers: leader 1:0-10, 2:10-20, 5:20-; follower 1:0-10, 3:10-15, 4:15-25.
     follower = log([(1, 0), (3, 10), (4, 15)], 25)
     leader = log([(1, 0), (2, 10), (5, 20)], 30)

@@ -64,25 +64,29 @@ def copy(first: int, *, is_overruled: bool) -> SetAsideFirst:
     return SetAsideFirst(Offset(first), Offset(100), is_overruled)
 
 
+@pytest.mark.rules("36")
 @pytest.mark.parametrize("offset", [80, 90, 100])
-def test_rule_36_an_ordinary_failover_cuts_what_is_not_committed_at_once(offset: int) -> None:
+def test_an_ordinary_failover_cuts_what_is_not_committed_at_once(offset: int) -> None:
     assert cut(offset) == TruncateTo(Offset(offset))
 
 
+@pytest.mark.rules("36")
 @pytest.mark.parametrize(("offset", "first"), [(79, 79), (10, 10), (0, 10)])
-def test_rule_36_nothing_below_the_high_watermark_is_cut(offset: int, first: int) -> None:
+def test_nothing_below_the_high_watermark_is_cut(offset: int, first: int) -> None:
     assert cut(offset, start=0) == stop(Objection.COMMITTED, first)
 
 
-def test_rule_36_a_replica_that_was_not_compared_asks_first_and_then_keeps_a_copy() -> None:
+@pytest.mark.rules("36")
+def test_a_replica_that_was_not_compared_asks_first_and_then_keeps_a_copy() -> None:
     assert cut(90, must_keep=True) == stop(Objection.UNCOMPARED, 90)
     assert cut(100, must_keep=True) == TruncateTo(Offset(100))  # only an epoch without records
     assert cut(90, was_disputed=True) == copy(90, is_overruled=False)
     assert cut(90, was_disputed=True, set_aside=range(90, 100)) == TruncateTo(Offset(90))
 
 
+@pytest.mark.rules("36")
 @pytest.mark.parametrize("offset", [50, 90], ids=["committed", "the high watermark may be old"])
-def test_rule_36_an_unclean_election_overrules_once_the_records_are_set_aside(offset: int) -> None:
+def test_an_unclean_election_overrules_once_the_records_are_set_aside(offset: int) -> None:
     assert cut(offset, is_overruled=True, must_keep=True) == copy(offset, is_overruled=True)
     assert cut(offset, is_overruled=True, set_aside=range(offset + 1, 100)) == copy(offset, is_overruled=True)
     assert cut(offset, is_overruled=True, set_aside=range(offset, 99)) == copy(offset, is_overruled=True)
@@ -94,18 +98,21 @@ def test_a_log_that_is_copied_again_is_set_aside_whole() -> None:
     assert cut(90, starts_over=True) == copy(10, is_overruled=False)
 
 
-def test_rule_36_records_that_compaction_has_removed_on_the_leader_are_no_conflict() -> None:
+@pytest.mark.rules("36")
+def test_records_that_compaction_has_removed_on_the_leader_are_no_conflict() -> None:
     assert cut(50, gap_end=80) == TruncateTo(Offset(50))
     assert cut(50, gap_end=70) == stop(Objection.COMMITTED, 70)
     assert cut(50, first_batch_offset=lambda _: 80) == TruncateTo(Offset(50))  # nor are offsets without records here
 
 
-def test_rule_36_a_truncation_at_the_leaders_log_start_needs_that_explained() -> None:
+@pytest.mark.rules("36")
+def test_a_truncation_at_the_leaders_log_start_needs_that_explained() -> None:
     assert cut(90, start=90, explained=90) == TruncateTo(Offset(90))
     assert cut(90, start=90, explained=10) == stop(Objection.LOG_START, 10, 90)
 
 
-def test_rule_36_a_follower_behind_the_leaders_log_start_begins_again_only_if_that_is_explained() -> None:
+@pytest.mark.rules("36")
+def test_a_follower_behind_the_leaders_log_start_begins_again_only_if_that_is_explained() -> None:
     assert behind(500) == behind(100) == StartOverAt(Offset(500))
     assert behind(99) == stop(Objection.LOG_START, 10)
     assert behind(99, is_overruled=True) == copy(10, is_overruled=True)
@@ -113,6 +120,7 @@ def test_rule_36_a_follower_behind_the_leaders_log_start_begins_again_only_if_th
     assert behind(0, log=Log(Offset(0), Offset(0))) == StartOverAt(Offset(500))
 
 
+@pytest.mark.rules("36")
 @pytest.mark.parametrize(
     ("start", "explained", "due_ms", "accepted_ms", "expected"),
     [
@@ -126,13 +134,14 @@ def test_rule_36_a_follower_behind_the_leaders_log_start_begins_again_only_if_th
         (50, 0, NOW_MS - 30 * DAY_MS, 0, LogStart.UNEXPLAINED),
     ],
 )
-def test_rule_36_a_log_start_counts_if_it_is_explained_and_due(
+def test_a_log_start_counts_if_it_is_explained_and_due(
     start: int, explained: int, due_ms: int, accepted_ms: int, expected: LogStart
 ) -> None:
     assert judge_log_start(LOG, Offset(start), Explanation(Offset(explained), due_ms), NOW_MS, accepted_ms) is expected
 
 
-def test_rule_36_a_log_with_the_epochs_of_a_partition_is_not_of_an_earlier_topic() -> None:
+@pytest.mark.rules("36")
+def test_a_log_with_the_epochs_of_a_partition_is_not_of_an_earlier_topic() -> None:
     assert is_earlier_topic(LeaderEpoch(3), LeaderEpoch(4))
     assert is_earlier_topic(None, LeaderEpoch(0))
     assert not is_earlier_topic(LeaderEpoch(4), LeaderEpoch(4))

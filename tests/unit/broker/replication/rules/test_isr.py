@@ -20,12 +20,14 @@ def proposal(*numbers: int, partition_epoch: int = 3) -> IsrProposal:
 SETTLED = IsrState.settled(members(1, 2), PartitionEpoch(3))
 
 
-def test_rule_9_the_larger_set_counts_while_a_change_is_pending() -> None:
+@pytest.mark.rules("9")
+def test_the_larger_set_counts_while_a_change_is_pending() -> None:
     assert SETTLED.propose(proposal(1, 2, 3)).maximal == members(1, 2, 3)
     assert SETTLED.propose(proposal(1)).maximal == members(1, 2)
 
 
-def test_rule_9_a_second_change_is_a_bug() -> None:
+@pytest.mark.rules("9")
+def test_a_second_change_is_a_bug() -> None:
     pending = SETTLED.propose(proposal(1, 2, 3))
     with pytest.raises(InvariantError):
         pending.propose(proposal(1))

@@ -1,7 +1,8 @@
-"""The leader's pure rules. The numbers in the tests' names are those of docs/internals/rules.md."""
+"""The leader's pure rules."""
 
 from __future__ import annotations
 
+import pytest
 from klamm.broker.replication.rules.isr import IsrResult, Verdict
 from klamm.broker.replication.rules.leader import HighWatermarkAdvanced, IsrChanged, LeaderState, SendAlterPartition
 from klamm.proto.errors import ErrorCode
@@ -84,7 +85,8 @@ def advanced(effects: list[object]) -> list[int]:
 # --- the high watermark --------------------------------------------------------------------------------------
 
 
-def test_rule_5_high_watermark_is_the_smallest_log_end_of_the_isr() -> None:
+@pytest.mark.rules("5")
+def test_high_watermark_is_the_smallest_log_end_of_the_isr() -> None:
     leader = Leader()
     assert leader.appended(110) == []
     assert leader.fetched(2, 110) == []
@@ -92,13 +94,15 @@ def test_rule_5_high_watermark_is_the_smallest_log_end_of_the_isr() -> None:
     assert advanced(leader.fetched(3, 110)) == [110]
 
 
-def test_rule_5_a_follower_that_has_not_fetched_in_this_epoch_holds_the_high_watermark() -> None:
+@pytest.mark.rules("5")
+def test_a_follower_that_has_not_fetched_in_this_epoch_holds_the_high_watermark() -> None:
     leader = Leader(end=120, committed=100)
     assert advanced(leader.fetched(2, 120)) == []
     assert advanced(leader.fetched(3, 120)) == [120]
 
 
-def test_rule_5_a_pending_expansion_counts_from_the_moment_it_is_proposed() -> None:
+@pytest.mark.rules("5")
+def test_a_pending_expansion_counts_from_the_moment_it_is_proposed() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(2, 100)
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
@@ -107,7 +111,8 @@ def test_rule_5_a_pending_expansion_counts_from_the_moment_it_is_proposed() -> N
     assert advanced(leader.fetched(3, 110)) == [110]
 
 
-def test_rule_9_a_pending_shrink_does_not_count_until_it_is_committed() -> None:
+@pytest.mark.rules("9")
+def test_a_pending_shrink_does_not_count_until_it_is_committed() -> None:
     leader = Leader()
     leader.fetched(2, 100)
     leader.fetched(3, 100)
@@ -120,7 +125,8 @@ def test_rule_9_a_pending_shrink_does_not_count_until_it_is_committed() -> None:
     assert effects == [IsrChanged(frozenset({BrokerId(1), BrokerId(2)}), False), HighWatermarkAdvanced(Offset(110))]
 
 
-def test_rule_4_high_watermark_never_falls() -> None:
+@pytest.mark.rules("4")
+def test_high_watermark_never_falls() -> None:
     leader = Leader()
     leader.fetched(2, 100)
     leader.fetched(3, 100)
@@ -129,7 +135,8 @@ def test_rule_4_high_watermark_never_falls() -> None:
     assert leader.state.high_watermark == 100
 
 
-def test_rule_6_high_watermark_stands_still_under_min_isr() -> None:
+@pytest.mark.rules("6")
+def test_high_watermark_stands_still_under_min_isr() -> None:
     leader = Leader(isr=(1,))
     assert leader.appended(110) == []
     # A pending new member does not count for the ISR's size: the controller may refuse it.
@@ -149,7 +156,8 @@ def test_a_new_leader_alone_in_the_isr_commits_what_it_has() -> None:
     assert list(leader.state.started(leader.now)) == [HighWatermarkAdvanced(Offset(100))]
 
 
-def test_rule_10_a_leader_that_gets_no_answer_acks_nothing_more() -> None:
+@pytest.mark.rules("10")
+def test_a_leader_that_gets_no_answer_acks_nothing_more() -> None:
     leader = Leader()
     leader.fetched(2, 100)
     leader.fetched(3, 100)
@@ -197,20 +205,23 @@ def test_min_isr_is_taken_up_when_it_changes() -> None:
 # --- joining -------------------------------------------------------------------------------------------------
 
 
-def test_rule_8_a_replica_below_the_high_watermark_does_not_join() -> None:
+@pytest.mark.rules("8")
+def test_a_replica_below_the_high_watermark_does_not_join() -> None:
     leader = Leader(isr=(1, 2))
     assert proposed(leader.fetched(3, 99)) == []
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
 
 
-def test_rule_8_a_replica_below_the_start_of_the_leader_epoch_does_not_join() -> None:
+@pytest.mark.rules("8")
+def test_a_replica_below_the_start_of_the_leader_epoch_does_not_join() -> None:
     # The leader may hold records above its own high watermark that its predecessor has committed.
     leader = Leader(isr=(1, 2), end=100, committed=80)
     assert proposed(leader.fetched(3, 90)) == []
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
 
 
-def test_rule_7_no_fenced_leaving_or_stale_broker_is_proposed() -> None:
+@pytest.mark.rules("7")
+def test_no_fenced_leaving_or_stale_broker_is_proposed() -> None:
     leader = Leader(isr=(1, 2))
     assert proposed(leader.fetched(3, 100, epoch=99)) == []
     leader.active.pop(BrokerId(3))
@@ -354,14 +365,16 @@ def test_a_follower_stuck_behind_leaves_though_it_keeps_asking() -> None:
 # --- one change in flight ------------------------------------------------------------------------------------
 
 
-def test_rule_9_one_change_is_in_flight() -> None:
+@pytest.mark.rules("9")
+def test_one_change_is_in_flight() -> None:
     leader = Leader(isr=(1,))
     assert proposed(leader.fetched(2, 100)) == [{1, 2}]
     assert proposed(leader.fetched(3, 100)) == []
     assert proposed(leader.response(ErrorCode.NONE, (1, 2))) == [{1, 2, 3}]
 
 
-def test_rule_9_a_time_out_is_unknown_and_never_taken_back() -> None:
+@pytest.mark.rules("9")
+def test_a_time_out_is_unknown_and_never_taken_back() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
     assert leader.response(ErrorCode.REQUEST_TIMED_OUT) == []
@@ -391,7 +404,8 @@ def test_refused_for_an_old_view_it_waits_for_metadata() -> None:
         assert leader.state.isr.partition_epoch == 9
 
 
-def test_rule_11_an_answer_to_another_proposal_is_void() -> None:
+@pytest.mark.rules("11")
+def test_an_answer_to_another_proposal_is_void() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
     old = leader.state.isr.pending
@@ -403,7 +417,8 @@ def test_rule_11_an_answer_to_another_proposal_is_void() -> None:
     assert leader.committed == {1}
 
 
-def test_rule_11_an_answer_of_another_leader_epoch_commits_nothing() -> None:
+@pytest.mark.rules("11")
+def test_an_answer_of_another_leader_epoch_commits_nothing() -> None:
     leader = Leader(isr=(1, 2))
     leader.fetched(3, 100)
     proposal = leader.state.isr.pending

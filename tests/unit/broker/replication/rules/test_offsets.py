@@ -8,7 +8,8 @@ from klamm.cluster.invariant import InvariantError
 from klamm.proto.identifiers import Offset
 
 
-def test_rule_4_a_followers_high_watermark_follows_as_far_as_its_log_and_never_back() -> None:
+@pytest.mark.rules("4")
+def test_a_followers_high_watermark_follows_as_far_as_its_log_and_never_back() -> None:
     assert follower_high_watermark(Offset(40), Offset(60), Offset(50)) == 50
     assert follower_high_watermark(Offset(40), Offset(30), Offset(50)) == 40
 

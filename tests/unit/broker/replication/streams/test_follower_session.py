@@ -14,7 +14,8 @@ from klamm.proto.replication_pb2 import ReplicaFetchResponse
 from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
-def test_rule_11_a_round_is_sent_back_to_the_leader_of_that_epoch_alone() -> None:
+@pytest.mark.rules("11")
+def test_a_round_is_sent_back_to_the_leader_of_that_epoch_alone() -> None:
     partition = follower_of(CleanedDisk(), 1)
     session = FollowerSession(BrokerId(1), BrokerId(2), Random(1))
     session.partitions[partition.key] = partition

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from klamm.broker.replication.rules.leader import Effects, LeaderState
 from klamm.broker.replication.streams.isr_sender import IsrChange, IsrChanges
 from klamm.proto.command_pb2 import AlterPartitionOutcome, AlterPartitionResult, CommandResponse
@@ -76,7 +77,8 @@ def test_an_answer_no_newer_than_the_metadata_is_taken_up_at_once() -> None:
     assert replica.leader.state.high_watermark == 10
 
 
-def test_rule_6_an_answer_ahead_of_the_metadata_waits_for_it_as_min_insync_replicas_may_have_been_raised() -> None:
+@pytest.mark.rules("6")
+def test_an_answer_ahead_of_the_metadata_waits_for_it_as_min_insync_replicas_may_have_been_raised() -> None:
     """Offset 99 of the metadata raised min.insync.replicas to 2, and offset 100 is this leader's ISR of one. The
     controllers then count the two removed members as holding all committed records (KIP-966), so nothing may be
     committed without them."""

@@ -6,6 +6,7 @@ import errno
 from dataclasses import dataclass, field
 from uuid import UUID
 
+import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
@@ -175,7 +176,8 @@ def test_an_armed_partition_is_answered_once_and_at_once() -> None:
     assert fixture.session.armed_count == 0
 
 
-def test_rule_11_an_older_epoch_is_refused_and_a_newer_one_waits_for_metadata() -> None:
+@pytest.mark.rules("11")
+def test_an_older_epoch_is_refused_and_a_newer_one_waits_for_metadata() -> None:
     fixture = SessionFixture()
     fixture.append()
     fixture.arm(at(0, epoch=4))
@@ -218,7 +220,8 @@ def test_a_partition_not_known_yet_waits_for_metadata() -> None:
     assert [bool(data.records) for data in fixture.responses()] == [True]
 
 
-def test_rule_12_a_diverging_position_gets_the_divergence_and_does_not_count() -> None:
+@pytest.mark.rules("12")
+def test_a_diverging_position_gets_the_divergence_and_does_not_count() -> None:
     fixture = SessionFixture()
     partition = fixture.partitions[TOPIC_ID.bytes, 0]
     fixture.append()

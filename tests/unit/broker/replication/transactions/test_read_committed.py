@@ -45,8 +45,9 @@ async def plain(cluster: TransactionalReplicas, value: bytes = b"plain") -> None
     assert outcome.error is ErrorCode.NONE
 
 
+@pytest.mark.rules("T3")
 @pytest.mark.parametrize("number", [1, 2])
-def test_t3_a_reader_gets_all_that_is_decided_and_the_aborted_transactions_in_it(number: int) -> None:
+def test_a_reader_gets_all_that_is_decided_and_the_aborted_transactions_in_it(number: int) -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         await plain(cluster)  # 0
         await cluster.send(1, 0, producer=8)  # 1

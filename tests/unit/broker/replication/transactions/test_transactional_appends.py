@@ -83,7 +83,8 @@ def test_the_partitions_of_a_request_share_one_question_and_have_errors_of_their
     simulated(test, partitions=3)
 
 
-def test_t12_what_arrives_while_the_first_batch_is_checked_follows_it_in_order() -> None:
+@pytest.mark.rules("T12")
+def test_what_arrives_while_the_first_batch_is_checked_follows_it_in_order() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         cluster.coordinator.held.add(7)
         sent = [asyncio.ensure_future(cluster.send(1, sequence)) for sequence in range(5)]
@@ -99,6 +100,7 @@ def test_t12_what_arrives_while_the_first_batch_is_checked_follows_it_in_order()
     simulated(test)
 
 
+@pytest.mark.rules("T11")
 @pytest.mark.parametrize(
     ("transaction", "error"),
     [
@@ -107,7 +109,7 @@ def test_t12_what_arrives_while_the_first_batch_is_checked_follows_it_in_order()
         (V2, ErrorCode.TRANSACTION_ABORTABLE),
     ],
 )
-def test_t11_a_marker_between_the_check_and_the_append_keeps_the_batch_out(
+def test_a_marker_between_the_check_and_the_append_keeps_the_batch_out(
     transaction: ProducerTransaction, error: ErrorCode
 ) -> None:
     """Nobody would end the transaction that the batch would open (KAFKA-14884)."""
@@ -141,7 +143,8 @@ def test_the_marker_of_a_transaction_does_not_disturb_the_check_of_the_next_one(
     simulated(test)
 
 
-def test_t10_a_batch_that_comes_after_the_marker_of_its_epoch_is_refused_without_a_question() -> None:
+@pytest.mark.rules("T10")
+def test_a_batch_that_comes_after_the_marker_of_its_epoch_is_refused_without_a_question() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0)).base_offset == 0
         assert await cluster.mark(1, epoch=1) is ErrorCode.NONE
@@ -153,7 +156,8 @@ def test_t10_a_batch_that_comes_after_the_marker_of_its_epoch_is_refused_without
     simulated(test)
 
 
-def test_t11_a_marker_while_a_batch_is_prepared_keeps_it_out(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.rules("T11")
+def test_a_marker_while_a_batch_is_prepared_keeps_it_out(monkeypatch: pytest.MonkeyPatch) -> None:
     prepared = asyncio.Event()
     prepared.set()
 
@@ -230,7 +234,8 @@ def test_a_coordinator_that_does_not_answer_makes_the_producer_send_again() -> N
     simulated(test)
 
 
-def test_t12_a_client_that_disconnects_during_the_check_leaves_no_gap() -> None:
+@pytest.mark.rules("T12")
+def test_a_client_that_disconnects_during_the_check_leaves_no_gap() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         cluster.coordinator.held.add(7)
         first = asyncio.ensure_future(cluster.send(1, 0, transaction=V1))
@@ -356,7 +361,8 @@ def test_a_marker_is_answered_once_all_replicas_in_sync_have_it_and_so_is_a_repe
     simulated(test)
 
 
-def test_t14_a_late_marker_of_protocol_1_does_not_end_the_next_transaction() -> None:
+@pytest.mark.rules("T14")
+def test_a_late_marker_of_protocol_1_does_not_end_the_next_transaction() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         def mark(decision: int, **more: Any) -> asyncio.Future[ErrorCode]:
             return cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=decision, **more)
@@ -396,6 +402,7 @@ def test_a_notified_leader_does_not_ask() -> None:
     simulated(test)
 
 
+@pytest.mark.rules("T9", "T11")
 @pytest.mark.parametrize(
     "late",
     [
@@ -405,7 +412,7 @@ def test_a_notified_leader_does_not_ask() -> None:
         pytest.param({"decision": 12, "producer": 8}, id="this leader has written no marker of the producer"),
     ],
 )
-def test_t9_t11_a_leader_asks_if_the_notification_may_be_late(late: dict[str, int]) -> None:
+def test_a_leader_asks_if_the_notification_may_be_late(late: dict[str, int]) -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         assert await cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=10) is ErrorCode.NONE
@@ -418,7 +425,8 @@ def test_t9_t11_a_leader_asks_if_the_notification_may_be_late(late: dict[str, in
     simulated(test)
 
 
-def test_t11_a_marker_after_the_notification_keeps_the_batch_out() -> None:
+@pytest.mark.rules("T11")
+def test_a_marker_after_the_notification_keeps_the_batch_out() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         assert await cluster.mark(1, epoch=0, version=1, coordinator_epoch=3, decision=10) is ErrorCode.NONE
@@ -447,7 +455,8 @@ def test_a_repeated_marker_of_protocol_1_waits_for_the_replicas_like_the_first()
     simulated(test)
 
 
-def test_t14_a_marker_that_was_meant_for_an_earlier_leadership_of_the_broker_is_refused() -> None:
+@pytest.mark.rules("T14")
+def test_a_marker_that_was_meant_for_an_earlier_leadership_of_the_broker_is_refused() -> None:
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         meant = cluster.partition("t", 0).leader_epoch

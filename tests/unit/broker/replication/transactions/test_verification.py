@@ -11,6 +11,7 @@ V11 = ProducerTransaction("id", adds_partitions=False)
 V12 = ProducerTransaction("id")
 
 
+@pytest.mark.rules("T26")
 @pytest.mark.parametrize(
     ("response", "v10", "v11", "v12"),
     [
@@ -24,7 +25,7 @@ V12 = ProducerTransaction("id")
         ("REQUEST_TIMED_OUT", *["NOT_ENOUGH_REPLICAS"] * 3),
     ],
 )
-def test_t26_errors_of_the_coordinator_become_those_that_a_producer_understands(
+def test_errors_of_the_coordinator_become_those_that_a_producer_understands(
     response: str, v10: str, v11: str, v12: str
 ) -> None:
     errors = [transaction.produce_error(ErrorCode[response]).name for transaction in (V10, V11, V12)]

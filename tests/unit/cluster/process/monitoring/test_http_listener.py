@@ -149,6 +149,7 @@ def test_silent_connections_do_not_switch_off_the_health_checks(monkeypatch: pyt
     run(Node(), test)
 
 
+@pytest.mark.buffers("metrics connections")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.0.2 by itself")
 def test_an_address_with_many_connections_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 3_600)

@@ -265,6 +265,7 @@ def test_a_session_cannot_grow_past_what_all_or_one_may_hold(limit: str, monkeyp
     assert (len(client.sessions), client.sessions.budget.total) == (0, 0)
 
 
+@pytest.mark.buffers("fetch_session_partitions")
 def test_the_sessions_of_one_user_leave_partitions_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_session, "CACHED_PARTITIONS_MAX", 20)
     cache, partitions = sessions(100), [wanted(number) for number in range(5)]
