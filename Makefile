@@ -115,8 +115,8 @@ check: dev  ## check style, types, layers and the generated gRPC code
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py
 
-simulate: dev  ## run simulated clusters and transactions with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17, HISTORY=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
-	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(HISTORY),--history $(HISTORY),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0))) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))
+simulate: dev  ## run all simulated worlds with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
+	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0)) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))
 
 bench: dev  ## measure Klamm alone, beside Apache Kafka or beside an earlier commit; ROWS="sdk jobs" selects rows, OPTIONS=--help says more
 	PYTHONPATH=tests $(BIN)/python -m benchmarks $(ROWS) $(OPTIONS)

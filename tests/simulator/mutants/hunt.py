@@ -9,13 +9,11 @@ from contextlib import nullcontext
 from typing import Final, NamedTuple
 
 from simulator.mutants.mutant import Mutant
-from simulator.oracles.breach import Breach
+from simulator.schedule import draw, with_damage, with_slow_links
+from simulator.worlds.table import WORLDS, play_plan
 
 _CPU_S_MAX: Final = 60
 """A run takes about one second. One that stands still in simulated time would never end."""
-
-
-_HISTORIES: Final = 5
 
 
 class Caught(NamedTuple):
@@ -52,85 +50,16 @@ def hunt(mutant: Mutant, seeds: range) -> Caught:
     return Caught(mutant.name, "", "", seed, done, time.process_time() - began, bad_twins, profiles)
 
 
-def _run(seed: int, mutant: Mutant) -> BaseException | None:
-    from simulator.run import run_plan
-    from simulator.schedule import draw, with_damage, with_slow_links
-
+def _play(mutant: Mutant, seed: int) -> None:
+    if mutant.world != "cluster":
+        WORLDS[mutant.world].play(seed)
+        return
     plan = draw(seed, mutant.prefer)
-    plan = with_slow_links(plan, mutant.round_trip_ms) if mutant.round_trip_ms else plan
-    return run_plan(with_damage(plan, mutant.damage) if mutant.damage else plan).error
-
-
-def _play(seed: int) -> BaseException | None:
-    """Several short histories of transactions, which take about as long as one run of a whole cluster."""
-    from simulator.worlds.transactions import play
-
-    for history in range(seed * _HISTORIES, (seed + 1) * _HISTORIES):
-        try:
-            play(history)
-        except Exception as error:  # noqa: BLE001 - any error is an outcome
-            return error
-    return None
-
-
-def _share(seed: int, world: str = "share", count: int = _HISTORIES) -> BaseException | None:
-    """Several short histories of a share group."""
-    from simulator.campaign import GROUP_WORLDS
-
-    play = GROUP_WORLDS[world]
-    for history in range(seed * count, (seed + 1) * count):
-        try:
-            play(history)
-        except Exception as error:  # noqa: BLE001 - any error is an outcome
-            return error
-    return None
-
-
-def _change_quorum(seed: int) -> BaseException | None:
-    """Several short histories of a quorum whose controllers change."""
-    from simulator.worlds.changing_quorum import play
-
-    for history in range(seed * _HISTORIES, (seed + 1) * _HISTORIES):
-        try:
-            play(history)
-        except Exception as error:  # noqa: BLE001 - any error is an outcome
-            text = str(error)
-            return error if isinstance(error, Breach) or text.startswith("liveness") else Breach(25, text)
-    return None
-
-
-def _recover(seed: int) -> BaseException | None:
-    """One history of a cluster that loses its controllers."""
-    from simulator.worlds.recovery import play
-
-    try:
-        play(seed)
-    except Exception as error:  # noqa: BLE001 - any error is an outcome
-        return error
-    return None
-
-
-def _cut_power(seed: int) -> BaseException | None:
-    """One history of a cluster in which all machines lose power."""
-    from simulator.worlds.power_failure import play
-
-    try:
-        play(seed)
-    except Exception as error:  # noqa: BLE001 - any error is an outcome
-        return error
-    return None
-
-
-def _stream(seed: int) -> BaseException | None:
-    """Several histories of a streams group."""
-    from simulator.worlds.streams_group import play
-
-    for history in range(seed * _HISTORIES, (seed + 1) * _HISTORIES):
-        try:
-            play(history)
-        except Exception as error:  # noqa: BLE001 - any error is an outcome
-            return error
-    return None
+    if mutant.round_trip_ms:
+        plan = with_slow_links(plan, mutant.round_trip_ms)
+    if mutant.damage:
+        plan = with_damage(plan, mutant.damage)
+    play_plan(plan)
 
 
 def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] | None:
@@ -139,21 +68,15 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
     signal.setitimer(signal.ITIMER_PROF, _CPU_S_MAX)
     try:
         with mutant.planted() if is_planted else nullcontext():
-            worlds = {"transactions": _play, "shares": _share, "streams": _stream}
-            worlds["restore"] = lambda seed: _share(seed, "restore", 1)
-            worlds["delays"] = lambda seed: _share(seed, "delays")
-            worlds["copies"] = lambda seed: _share(seed, "copies")
-            worlds["tiered_copies"] = lambda seed: _share(seed, "tiered_copies", 1)
-            worlds["standby"] = lambda seed: _share(seed, "standby")
-            worlds["bucket"] = lambda seed: _share(seed, "bucket", 1)
-            worlds["programs"] = lambda seed: _share(seed, "programs", 1)
-            worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}
-            error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
+            try:
+                _play(mutant, seed)
+            except Exception as error:  # noqa: BLE001 - any error is an outcome
+                return _rule_of(error), str(error)
     except Endless:
         return "liveness", f"the run did not end within {_CPU_S_MAX} s of CPU"
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
-    return None if error is None else (_rule_of(error), str(error))
+    return None
 
 
 def _rule_of(error: BaseException) -> str:

@@ -95,7 +95,7 @@ class Mutant:
     rules: tuple[Rule, ...]  # one of these should find it
     changes: tuple[Change, ...]
     prefer: tuple[str, ...] = ()  # fault profiles (`schedule.py`) that it needs to show up often; none: all
-    world: str = "cluster"  # where it is hunted; `hunt.py` names the others
+    world: str = "cluster"  # where it is hunted; `worlds/table.py` names the others
     damage: tuple[str, ...] = ()  # the kinds of damage (`damage/scripts.py`) that it needs; every run then has some
     round_trip_ms: int = 0  # between nodes, if it needs slow links (`with_slow_links`)
 

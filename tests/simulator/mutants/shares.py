@@ -19,7 +19,7 @@ from simulator.oracles.breach import Rule
 
 
 def _mutant(name: str, does: str, breaks: str, rules: tuple[Rule, ...], *changes: Change) -> Mutant:
-    return Mutant(name, does, breaks, rules, changes, world="shares")
+    return Mutant(name, does, breaks, rules, changes, world="share")
 
 
 MUTANTS: Final = (

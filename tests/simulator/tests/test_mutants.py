@@ -16,6 +16,7 @@ from simulator.mutants import MUTANTS, Mutant, table
 from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
+from simulator.worlds.table import WORLDS
 
 RULES = {*range(52), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
 RULES |= {f"S{number}" for number in range(1, 12)} | {f"D{number}" for number in range(1, 6)}
@@ -39,6 +40,7 @@ def test_there_are_enough_of_them_and_no_two_of_one_name() -> None:
 def test_a_mutant_changes_the_running_code_while_it_is_planted_and_leaves_it_as_it_was(mutant: Mutant) -> None:
     assert mutant.changes
     assert mutant.rules
+    assert mutant.world in WORLDS
     assert all(rule in RULES for rule in mutant.rules)
     assert set(mutant.prefer) <= set(PROFILES)
     assert set(mutant.damage) <= {*KINDS, BLACKOUT}

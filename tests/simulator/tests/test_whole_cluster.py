@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 from harness.waiting import COMMAND_TIMEOUT_S
+from simulator.campaign import History, histories_of, story_of
 from simulator.run import Outcome, run_plan
 from simulator.schedule import Fault, Plan, draw
 from simulator.shrink import shrink
+from simulator.worlds.table import WORLDS, World
 
 SEEDS = (*range(7), 36)  # with a throttle for replication
 
@@ -32,8 +34,29 @@ def test_the_command_runs_seeds_in_worker_processes() -> None:
     command = [sys.executable, "-m", "simulator", "--first", "40", "--seeds", "2", "--jobs", "2"]
     done = subprocess.run(command, cwd=tests, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "2 seeds in" in done.stdout and "0 failed" in done.stdout
-    assert "2 runs of a whole cluster" in done.stdout and "4 histories of transactions" in done.stdout
+    assert ": 0 failed" in done.stdout
+    assert "cluster: 2 runs" in done.stdout and "transactions: 4 runs" in done.stdout
+
+
+def test_even_the_shortest_campaign_runs_every_world() -> None:
+    assert {history.world for history in histories_of(range(41, 42))} == set(WORLDS)
+
+
+def test_the_next_campaign_has_new_seeds_for_every_world() -> None:
+    assert set(histories_of(range(100, 200))).isdisjoint(histories_of(range(200, 300)))
+
+
+def test_the_story_of_a_failure_has_its_events_and_the_command_to_repeat_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def play(seed: int) -> list[str]:
+        error = AssertionError("a record is lost")
+        error.add_note("kill broker-1")
+        raise error
+
+    monkeypatch.setitem(WORLDS, "share", World(play))
+    has_passed, story = story_of(History("share", 17))
+    assert not has_passed
+    assert "kill broker-1" in story
+    assert "make simulate WORLD=share SEED=17" in story
 
 
 def test_a_plan_is_its_seeds_alone() -> None:

@@ -104,10 +104,6 @@ class BucketWorld:
         return self.world.transcript.lines
 
     @property
-    def now_ms(self) -> int:
-        return int((self.world.loop.now_s - self._began_s) * 1000)
-
-    @property
     def servers(self) -> Any:
         return {"bootstrap_servers": self.world.bootstrap_servers}
 

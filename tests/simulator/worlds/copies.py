@@ -134,9 +134,7 @@ class CopyRun(Run):
 
     def __init__(self, loop: VirtualLoop, seed: int) -> None:
         self.story: list[str] = []
-        self.fault_count = 0
         super().__init__(loop, seed)
-        self.began_ms = self.now_ms = self.cluster.now_ms
 
     def make_oracles(self) -> Oracles:
         self._is_compacted = self.random.random() < 0.5
@@ -152,9 +150,7 @@ class CopyRun(Run):
         return [self._copy(number % 2) for number in range(4)]
 
     async def _fault(self, kind: str) -> None:
-        self.fault_count += 1
-        self.now_ms = self.cluster.now_ms
-        self.story.append(f"{self.now_ms} {kind}")
+        self.story.append(f"{self.cluster.now_ms} {kind}")
         await super()._fault(kind)
 
     async def _copy(self, number: int) -> None:

@@ -164,14 +164,19 @@ class PowerFailures:
                 )
 
 
-def play(seed: int) -> None:
-    """Runs the history of a seed, with one broker or three. :raises Breach: something was given out twice."""
+def play(seed: int) -> list[str]:
+    """Runs the history of a seed, with one broker or three, and returns its events.
 
-    async def main(world: ClusterWorld) -> None:
-        await PowerFailures(world, hooks).play()
+    :raises Breach: something was given out twice.
+    """
+
+    async def main(world: ClusterWorld) -> list[str]:
+        with world.transcript.attached_to_errors():
+            await PowerFailures(world, hooks).play()
+        return world.transcript.lines
 
     hooks = Hooks()
     try:
-        simulate(seed, main, controllers=1, brokers=(1, 3)[seed % 2])
+        return simulate(seed, main, controllers=1, brokers=(1, 3)[seed % 2])
     finally:
         hooks.close()

@@ -140,20 +140,22 @@ def put_back(node: ControllerNode, copy: dict[str, bytes]) -> None:
         node.disk.overwrite(path, content)
 
 
-def run(scenario: Callable[[Cluster], Awaitable[None]], controllers: int = 1, seed: int = 1) -> None:
-    """Runs a scenario in a cluster with the topic "orders", which has one record."""
+def run(scenario: Callable[[Cluster], Awaitable[None]], controllers: int = 1, seed: int = 1) -> list[str]:
+    """Runs a scenario in a cluster with the topic "orders", which has one record. Returns the events."""
 
-    async def main(world: ClusterWorld) -> None:
+    async def main(world: ClusterWorld) -> list[str]:
         cluster = Cluster(world)
-        await cluster.start()
-        await scenario(cluster)
-        assert not world.failures, world.failures
+        with world.transcript.attached_to_errors():
+            await cluster.start()
+            await scenario(cluster)
+            assert not world.failures, world.failures
+        return world.transcript.lines
 
-    simulate(seed, main, controllers=controllers)
+    return simulate(seed, main, controllers=controllers)
 
 
-def play(seed: int) -> None:
-    """One random history. :raises Breach: it breaks the rule"""
+def play(seed: int) -> list[str]:
+    """Runs one random history, and returns its events. :raises Breach: it breaks the rule"""
     random = Random(seed)
 
     async def scenario(cluster: Cluster) -> None:
@@ -170,7 +172,7 @@ def play(seed: int) -> None:
             _check_records(cluster)
 
     try:
-        run(scenario, random.choice((1, 3)), seed)
+        return run(scenario, random.choice((1, 3)), seed)
     except AssertionError as error:
         if isinstance(error, Breach):
             raise

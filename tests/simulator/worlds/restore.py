@@ -119,19 +119,13 @@ class RestoreWorld:
         self.random = Random(f"{world.seed} restore world")
         self.oracle = RestoreOracle(world)
         self.cluster_id = ""
-        self.fault_count = 0
         self.clients: list[Process] = []
         self._fragile = self.random.choice((None, *_TOPICS))  # the topic with only one replica
         self._numbers = itertools.count(1)
-        self._began_s = world.loop.now_s
 
     @property
     def story(self) -> list[str]:
         return self.world.transcript.lines
-
-    @property
-    def now_ms(self) -> int:
-        return int((self.world.loop.now_s - self._began_s) * 1000)
 
     async def play(self) -> None:
         world, random = self.world, self.random
@@ -265,7 +259,7 @@ class RestoreWorld:
         node = world.brokers[random.choice((1, *world.brokers))]  # the first one makes the rounds
         ways = [way for it in world.nodes for way in ((node.host, it.host), (it.host, node.host)) if it is not node]
         world.transcript.note(f"fault {kind} {node.name}")
-        self.fault_count, process = self.fault_count + 1, node.process
+        process = node.process
         self.bucket.is_down |= kind == "outage"
         {"kill": node.kill, "stop": node.request_stop, "pause": node.pause}.get(kind, lambda: None)()
         for way in ways if kind == "cut" else ():

@@ -147,11 +147,6 @@ class ProgramWorld:
         self.end_offsets = dict.fromkeys(PARTITIONS, 0)
         self.done: set[tuple[str, int, int]] = set()  # the records that were handled, or reported as bad
         self.read_without_group: list[tuple[int, int]] = []
-        self.began_ms = self.now_ms
-
-    @property
-    def now_ms(self) -> int:
-        return int(self.world.loop.now_s * 1000)
 
     def consumer(self, **arguments: Any) -> AsyncConsumer:
         settings = {"auto_offset_reset": "earliest", "value_deserializer": int, **arguments}

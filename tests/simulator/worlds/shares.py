@@ -62,7 +62,6 @@ class ShareWorld(TransactionWorld):
 
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
         super().__init__(loop, random)
-        self.began_ms = self.now_ms
         choice = random.choice
         self.rules = DeliveryRules(
             choice((2, 3, 5)), choice((200, 500)), choice((4, 12, 100)), choice((0, 30)), 100, random.random() < 0.7

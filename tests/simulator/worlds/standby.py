@@ -197,7 +197,6 @@ class StandbyWorld:
 
     def __init__(self, seed: int) -> None:
         self.story: list[str] = []
-        self.fault_count = 0
         self.now_ms = 0
         self.pairs = {name.topic: _pair(name.topic) for name in PARTITIONS}
         self._random = Random(seed)
@@ -249,7 +248,6 @@ class StandbyWorld:
             raise Breach(50, f"the standby no longer has {sorted(map(str, lost))}")
         self._copied_jobs |= jobs
         if self._primary.is_busy and self._random.random() < 0.03:
-            self.fault_count += 1
             raise NetworkError
 
     def _check_progress(self) -> None:

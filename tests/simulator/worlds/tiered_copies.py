@@ -43,10 +43,8 @@ class TieredCopyWorld:
         self._random = Random(f"{world.seed} tiered copies")
         self._source = Source(self._random, has_gaps=self._random.random() < 0.5)
         self._end = -1  # of the copy
-        self._began_s = world.loop.now_s
         self.story = world.transcript.lines
         self.fault_count = self._random.randint(2, 5)
-        self.now_ms = 0
 
     async def play(self) -> None:
         world = self._world
@@ -68,7 +66,6 @@ class TieredCopyWorld:
             promoted = {COPY_OF: None, "retention.ms": "-1", "retention.bytes": "-1"}
             await admin.alter_configs([ConfigResource("topic", COPY.topic, promoted)])
             await self._compare()
-        self.now_ms = int((world.loop.now_s - self._began_s) * 1000)
 
     async def _copy_more(self, admin: AsyncAdmin, topic_id: TopicId) -> None:
         source = self._source

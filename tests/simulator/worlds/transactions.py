@@ -85,7 +85,6 @@ class TransactionWorld(ReplicaWorld):
         self.outputs: list[Place] = []
         self.clients: dict[asyncio.Task[None], Copier] = {}
         self.append_count = 0
-        self.fault_count = 0
         self._faults: list[tuple[int, str]] = []
         self._opened_ms: list[int] = []  # when each connection of a client was opened
         self.cuts_calls = True
@@ -276,7 +275,6 @@ class TransactionWorld(ReplicaWorld):
     async def strike(self, kind: str) -> None:
         """One fault, now."""
         if not self.stopping:
-            self.fault_count += 1
             self.note(f"fault {kind}")
             await self.strikes[kind](self)
 
