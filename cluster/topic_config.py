@@ -555,7 +555,10 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     """Returns the message for an unknown key, which suggests the most similar known one."""
     shown = key if len(key) <= 80 else key[:80] + "..."
     names = sorted(set(known) - WITHOUT_EFFECT.keys())
-    near = get_close_matches(shown, names, n=1, cutoff=0.6)
-    usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, OFFSET_GAPS)]
-    help_text = f"did you mean {near[0]}?" if near else f"known keys are {', '.join(usual)}"
+    if near := get_close_matches(shown, names, n=1, cutoff=0.6):
+        help_text = f"did you mean {near[0]}?"
+    else:
+        # A list of all keys would make the message longer with each new setting.
+        nearest = get_close_matches(key[:20], names, n=5, cutoff=0)  # long keys are slow to compare
+        help_text = f"the most similar keys are {', '.join(nearest)}"
     return f"Unknown {scope} configuration {shown!r}: {help_text}"
