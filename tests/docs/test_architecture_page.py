@@ -1,4 +1,4 @@
-"""The files and functions that docs/internals/architecture.md, CONTRIBUTING.md and SOURCE_MAP.md name exist."""
+"""The files and functions that the pages about the source code name exist."""
 
 from __future__ import annotations
 
@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 from harness.repository import PACKAGES, ROOT
 
-PAGES = [ROOT / "docs" / "internals" / "architecture.md", ROOT / "CONTRIBUTING.md", ROOT / "SOURCE_MAP.md"]
+PAGES = [
+    ROOT / "docs" / "internals" / "architecture.md",
+    ROOT / "CONTRIBUTING.md",
+    ROOT / "SOURCE_MAP.md",
+    ROOT / "docs" / "internals" / "rules.md",
+]
 TOP = (*PACKAGES, "docs", "tests")
 
 _PATH = re.compile(r"`([\w./-]+/[\w./-]*)`")

@@ -15,7 +15,6 @@ PAGES = [
     ROOT / "SOURCE_MAP.md",
     ROOT / "SECURITY.md",
     ROOT / "tests" / "README.md",
-    ROOT / "tests" / "RULES.md",
     ROOT / "tests" / "simulator" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]

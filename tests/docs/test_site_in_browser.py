@@ -24,7 +24,7 @@ pytest.importorskip("mkdocs", reason="`make docs` installs it")
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
 HEIGHT_MAX = 20_000
-WHOLE_PAGES = {"reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
+WHOLE_PAGES = {"internals/rules/": 30_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
 """These lists stay in one piece, so that a reader can search them with the browser."""
 FIRST_RESULTS = {
     "install": "install/",
@@ -90,7 +90,7 @@ def faults_of_page(tab: Any, name: str, html: str) -> Iterator[str]:
             yield "a diagram is not drawn"
     yield from (f"cut off: {text!r}" for text in tab.evaluate(CUT_OFF))
     height = tab.evaluate("document.documentElement.scrollHeight")
-    is_file = name.startswith("repository/")  # a copy of a file that a page links to, such as tests/RULES.md
+    is_file = name.startswith("repository/")  # a copy of a file that a page links to, such as tests/README.md
     if height > WHOLE_PAGES.get(name, HEIGHT_MAX) and not is_file:
         yield f"{height} pixels long"
     for size in (WIDE, NARROW):
