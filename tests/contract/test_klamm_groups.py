@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 from contract.confluent_consumers import PolledConsumer
+from harness.klamm_command import klamm
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic, NonEmptyGroupError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
-from unit.cli.test_client_commands import klamm
 
 pytestmark = pytest.mark.integration
 

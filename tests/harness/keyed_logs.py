@@ -153,3 +153,9 @@ class CleanedDisk:
         else:
             self.disk.crash()
         return CleanedDisk(self.disk, config=self.config, clock=self.clock)
+
+
+def fill(log: PartitionLog, count: int = 40) -> None:
+    """Appends records that repeat three keys, so that compaction has something to remove."""
+    for index in range(count):
+        append_keyed(log, (b"key-%d" % (index % 3), b"%d" % index))

@@ -13,11 +13,16 @@ import sys
 from collections.abc import Mapping
 from contextlib import chdir, redirect_stderr, redirect_stdout
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 import pytest
 from harness.waiting import COMMAND_TIMEOUT_S
-from klamm.cli.app import main
+from klamm.cli.app import app, main
+from typer.testing import CliRunner
+
+if TYPE_CHECKING:
+    from harness.fake_broker import FakeCluster
 
 KLAMM = Path(sys.executable).parent / "klamm"
 TESTS = Path(__file__).resolve().parents[1]
@@ -73,3 +78,9 @@ def run_klamm(
 def _written(stream: io.TextIOWrapper) -> str:
     stream.seek(0)
     return stream.read()
+
+
+def klamm(*arguments: str, cluster: FakeCluster | None = None, stdin: bytes | None = None) -> Any:
+    """Runs a command in this process with Typer's test runner, against a fake cluster or none."""
+    servers = "127.0.0.1:1" if cluster is None else cluster.bootstrap_servers
+    return CliRunner().invoke(app, [*arguments], input=stdin, env={"KLAMM_BOOTSTRAP_SERVERS": servers})

@@ -9,8 +9,8 @@ import time
 from pathlib import Path
 
 import pytest
+from harness.kit_monitoring import console_pages, metric
 from harness.klamm_command import run_klamm
-from integration.testing.test_queues import console_pages, metric
 from klamm.client import Admin, PartitionTiers, TopicPartition
 from klamm.testing import Kit
 

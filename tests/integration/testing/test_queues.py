@@ -10,7 +10,6 @@ import json
 import re
 import shlex
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -21,7 +20,7 @@ from uuid import uuid4
 import confluent_kafka
 import grpc
 import pytest
-from harness.console_browser import browser
+from harness.kit_monitoring import console_pages, metric
 from harness.klamm_command import run_klamm
 from harness.sample_project import write_files
 from harness.samples import sample
@@ -30,10 +29,6 @@ from klamm.client.operations.archive import backup
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.dead_letters import DeadLetters
-from klamm.console.records.contents import Contents
-from klamm.console.records.masks import Mask
-from klamm.console.records.settings import ConsoleSettings
-from klamm.console.visitors import Visitors
 from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.testing import Kit, SeenRequest, WaitTimeoutError
 from klamm.testing.job_queue import Queue
@@ -74,25 +69,6 @@ def kafka_worker(klamm: Kit) -> Iterator[Any]:
     with closing(consumer):
         consumer.subscribe(["mails"])
         yield consumer
-
-
-def metric(klamm: Kit, name: str) -> list[str]:
-    lines = []
-    for url in klamm.cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=30) as response:
-            lines += response.read().decode().splitlines()
-    return [line for line in lines if line.startswith(name + "{")]
-
-
-async def console_pages(klamm: Kit, *paths: str) -> list[str]:
-    contents = Contents(ConsoleSettings(masks=(Mask("mails", value=frozenset({"to"})),)))
-    visitors = Visitors({"bootstrap_servers": klamm.grpc_bootstrap_servers}, None, with_login=False, contents=contents)
-    async with browser(visitors) as client:
-        try:
-            await client.get(f"/?token={visitors.token}")
-            return [(await client.get(path)).text for path in paths]
-        finally:
-            await visitors.close()
 
 
 @pytest.mark.parametrize("code", PAGE_TESTS.values(), ids=PAGE_TESTS)

@@ -11,34 +11,21 @@ from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault
-from harness.klamm_command import KLAMM
-from klamm.cli.app import app
+from harness.fake_orders import cluster_with_orders
+from harness.klamm_command import KLAMM, klamm
 from klamm.cli.terminal import output
 from klamm.client import Admin
-from klamm.client.network.loop_thread import loop_thread
 from klamm.client.produce import wait_log
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
-from typer.testing import CliRunner
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        cluster = await FakeCluster().start()
-        cluster.create_topic("orders", 2)
-        return cluster
-
-    cluster = loop_thread().run(start())
-    yield cluster
-    loop_thread().run(cluster.stop())
-
-
-def klamm(*arguments: str, cluster: FakeCluster | None = None, stdin: bytes | None = None) -> Any:
-    servers = "127.0.0.1:1" if cluster is None else cluster.bootstrap_servers
-    return CliRunner().invoke(app, [*arguments], input=stdin, env={"KLAMM_BOOTSTRAP_SERVERS": servers})
+    with cluster_with_orders(partitions=2) as cluster:
+        yield cluster
 
 
 def test_topics(cluster: FakeCluster) -> None:

@@ -8,8 +8,8 @@ from uuid import UUID
 
 import pytest
 from harness.fake_admin import connect_commands_to
+from harness.klamm_command import klamm
 from klamm.client.structs import QuorumInfo, QuorumNodeInfo
-from unit.cli.test_client_commands import klamm
 
 DISK = UUID(int=7)
 

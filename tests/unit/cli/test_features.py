@@ -6,8 +6,8 @@ from unittest.mock import MagicMock
 
 import pytest
 from harness.fake_admin import connect_commands_to
+from harness.klamm_command import klamm
 from klamm.client.structs import UpgradeType
-from unit.cli.test_client_commands import klamm
 
 
 def test_describe(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import typer
 from harness.fake_admin import MovingAdmin, connect_commands_to
+from harness.klamm_command import klamm
 from klamm.cli.moves import parse_rate
 from klamm.client.operations import moves
 from klamm.client.operations.units import size_text
 from klamm.proto.errors import ClusterAuthorizationFailedError, KafkaTimeoutError, NotControllerError
-from unit.cli.test_client_commands import klamm
 
 
 @pytest.fixture

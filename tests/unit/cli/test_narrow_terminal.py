@@ -7,6 +7,7 @@ from uuid import UUID
 
 import pytest
 from harness.fake_admin import FakeAdmin, connect_commands_to
+from harness.klamm_command import klamm
 from klamm.cli.terminal import output
 from klamm.client.structs import (
     BrokerInfo,
@@ -22,7 +23,6 @@ from klamm.client.structs import (
     TopicInfo,
 )
 from klamm.proto.identifiers import TopicPartition
-from unit.cli.test_client_commands import klamm
 
 WIDTH = 80
 TOPIC = "payments.settlement.europe.invoices-by-customer-and-month.v2"

@@ -10,7 +10,9 @@ import pytest
 from harness.fake_admin import connect_commands_to
 from harness.grpc_service import Call, grpc_service
 from harness.keyed_logs import run_in_line
+from harness.klamm_command import klamm
 from harness.log_builder import append, end, write
+from harness.set_aside_folder import BATCH_BYTES, Folder
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder import set_aside as folders
 from klamm.cli import set_aside as command_module
@@ -19,8 +21,6 @@ from klamm.client.admin import set_aside as admin_module
 from klamm.client.admin.set_aside import AsyncSetAsideAdmin
 from klamm.client.operations.set_aside import copy_to_topic, name_of
 from klamm.proto.errors import KafkaError
-from unit.broker.log.folder.test_set_aside import BATCH_BYTES, Folder
-from unit.cli.test_client_commands import klamm
 
 
 class OneBroker(AsyncSetAsideAdmin):

@@ -16,28 +16,19 @@ from pathlib import Path
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.fake_orders import cluster_with_orders, fill
 from klamm.client import Consumer, DeliveryFuture, KafkaConsumer, KafkaProducer, Producer, RecordMetadata
 from klamm.client import consumer as consumer_module
 from klamm.client.network import loop_thread as loop_thread_module
 from klamm.client.network.loop_thread import LoopThread, loop_thread
 from klamm.client.produce import lifetime
 from klamm.proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
-from unit.client.test_consumer import fill
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        return await FakeCluster().start()
-
-    cluster = loop_thread().run(start())
-    loop_thread().run(_create(cluster))
-    yield cluster
-    loop_thread().run(cluster.stop())
-
-
-async def _create(cluster: FakeCluster) -> None:
-    cluster.create_topic("orders", 3)
+    with cluster_with_orders(partitions=3) as cluster:
+        yield cluster
 
 
 def _output_of(program: str) -> str:

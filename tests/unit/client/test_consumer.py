@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_controllers import until
+from harness.fake_orders import fill, offsets
 from klamm.client import AsyncConsumer, BadRecordError, ConsumerRecord, TopicPartition
 from klamm.client.consume import consumer_core, fetcher
 from klamm.client.consume.offset_lookup import look_up_offsets
@@ -22,7 +23,6 @@ from klamm.proto.errors import (
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
 )
-from klamm.proto.records.codec import build_batch, compression_number, new_builder
 
 Body = Callable[[FakeCluster, AsyncConsumer], Awaitable[None]]
 ORDERS = TopicPartition("orders", 0)
@@ -42,27 +42,6 @@ def run(body: Body, *topics: str, partitions: int = 1, records: int = 0, **argum
     asyncio.run(main())
 
 
-def fill(
-    cluster: FakeCluster,
-    partition: int,
-    count: int,
-    *,
-    topic: str = "orders",
-    batch: int = 10,
-    compression: str | None = None,
-) -> None:
-    """Appends records whose values are their offsets, in batches of `batch` records."""
-    target = cluster.partition(topic, partition)
-    end = target.end_offset + count
-    while target.end_offset < end:
-        builder = new_builder(1 << 20)
-        for number in range(min(batch, end - target.end_offset)):
-            offset = target.end_offset + number
-            builder.append(number, 1000 + offset, b"k", b"%d" % offset, [("h", b"v")])
-        code, _ = target.append(bytes(build_batch(builder, compression_number(compression))), 1 << 20)
-        assert code is ErrorCode.NONE
-
-
 async def read(consumer: AsyncConsumer, count: int, **arguments: Any) -> list[ConsumerRecord]:
     found: list[ConsumerRecord] = []
     async with asyncio.timeout(10):
@@ -70,10 +49,6 @@ async def read(consumer: AsyncConsumer, count: int, **arguments: Any) -> list[Co
             for records in (await consumer.poll(200, **arguments)).values():
                 found += records
     return found
-
-
-def offsets(records: list[ConsumerRecord]) -> list[int]:
-    return [record.offset for record in records]
 
 
 def test_reads_all_partitions_of_its_topics_in_order() -> None:

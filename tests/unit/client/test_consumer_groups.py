@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
 from typing import Any
-from unittest.mock import patch
 
 import pytest
-from harness.fake_broker import FakeCluster
 from harness.fake_group_coordinator import GroupFault
+from harness.fake_orders import fill
+from harness.sdk_consumers import P0, P1, P2, P3, Listener, World, has, read, run, until
 from klamm.client import (
     AsyncConsumer,
     CommitFailedError,
@@ -23,7 +22,6 @@ from klamm.client import (
     OffsetAndMetadata,
     TopicPartition,
     WakeupError,
-    async_consumer,
 )
 from klamm.client.strategies.assignors import Assignor
 from klamm.proto.errors import (
@@ -32,93 +30,6 @@ from klamm.proto.errors import (
     RebalanceInProgressError,
     UnknownTopicOrPartitionError,
 )
-from unit.client.test_consumer import fill
-
-P0, P1, P2, P3 = (TopicPartition("orders", number) for number in range(4))
-FAST: dict[str, Any] = {"heartbeat_interval_ms": 30, "auto_offset_reset": "earliest"}
-
-
-class Listener(ConsumerRebalanceListener):
-    """Records the calls that it gets."""
-
-    def __init__(self) -> None:
-        self.calls: list[tuple[str, set[TopicPartition]]] = []
-
-    def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
-        self.calls.append(("revoked", revoked))
-
-    def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
-        self.calls.append(("assigned", assigned))
-
-    def on_partitions_lost(self, lost: set[TopicPartition]) -> None:
-        self.calls.append(("lost", lost))
-
-
-class World:
-    """A fake cluster, and the consumers of one group in it."""
-
-    def __init__(self, cluster: FakeCluster) -> None:
-        self.cluster = cluster
-        self.groups = cluster.groups
-        self.consumers: list[AsyncConsumer] = []
-
-    async def consumer(self, *topics: str, **arguments: Any) -> AsyncConsumer:
-        settings = {"bootstrap_servers": self.cluster.bootstrap_servers, "group_id": "g", **FAST, **arguments}
-        consumer = AsyncConsumer(*topics, **settings)
-        self.consumers.append(consumer)
-        # The other members only rebalance when the test polls them, so `start` must not wait for that.
-        with patch.object(async_consumer, "JOIN_WAIT_MS", 0):
-            await consumer.start()
-        return consumer
-
-    def committed(self, partition: TopicPartition) -> int | None:
-        found = self.groups.offsets.get(("g", *partition))
-        return None if found is None else found[0]
-
-
-def run(body: Callable[[World], Awaitable[None]], *, partitions: int = 4, records: int = 10) -> None:
-    async def main() -> None:
-        async with FakeCluster() as cluster:
-            cluster.create_topic("orders", partitions)
-            for partition in range(partitions):
-                fill(cluster, partition, records)
-            world = World(cluster)
-            try:
-                async with asyncio.timeout(30):
-                    await body(world)
-            finally:
-                for consumer in world.consumers:
-                    with contextlib.suppress(KafkaError):
-                        await consumer.close(timeout_ms=200)
-
-    asyncio.run(main())
-
-
-async def until(condition: Callable[[], bool], *consumers: AsyncConsumer) -> list[ConsumerRecord]:
-    """Polls the consumers in turn until the condition holds; returns the records."""
-    found: list[ConsumerRecord] = []
-    async with asyncio.timeout(15):
-        while not condition():
-            for consumer in consumers:
-                for records in (await consumer.poll(10)).values():
-                    found += records
-            if not consumers:
-                await asyncio.sleep(0.005)
-    return found
-
-
-async def read(count: int, *consumers: AsyncConsumer) -> list[ConsumerRecord]:
-    found: list[ConsumerRecord] = []
-    async with asyncio.timeout(15):
-        while len(found) < count:
-            for consumer in consumers:
-                for records in (await consumer.poll(10)).values():
-                    found += records
-    return found
-
-
-def has(consumer: AsyncConsumer, count: int) -> Callable[[], bool]:
-    return lambda: len(consumer.assignment()) == count
 
 
 @pytest.mark.slow

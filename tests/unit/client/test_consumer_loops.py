@@ -6,26 +6,27 @@ import asyncio
 import contextlib
 import gc
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.fake_orders import cluster_with_orders, fill
 from harness.samples import run_python, sample
-from klamm.client import AsyncConsumer, Consumer, ConsumerRecord, TopicPartition, WakeupError
+from harness.sdk_consumers import FAST, P0, P1, Listener, World, blocking, has, run, until
+from harness.waiting import wait_for
+from klamm.client import AsyncConsumer, ConsumerRecord, TopicPartition, WakeupError
 from klamm.client.errors import ConsumerStoppedError
-from unit.client.test_consumer import fill
-from unit.client.test_consumer_groups import FAST, P0, P1, Listener, World, has, run, until
-from unit.client.test_interrupts import cluster as cluster
-from unit.client.test_interrupts import wait_until
 
 pytestmark = pytest.mark.slow
 
 
-def blocking(cluster: FakeCluster, **arguments: Any) -> Consumer:
-    settings = {**FAST, "group_id": "g", "consumer_timeout_ms": 20_000, **arguments}
-    return Consumer("orders", bootstrap_servers=cluster.bootstrap_servers, **settings)
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with cluster_with_orders(partitions=2) as cluster:
+        yield cluster
 
 
 async def handle_all(consumer: AsyncConsumer, handled: list[int], *, stuck_at: int | None = None) -> None:
@@ -237,7 +238,7 @@ def test_another_thread_can_close_a_consumer_whose_loop_waits(cluster: FakeClust
     with ThreadPoolExecutor() as threads:
         records = threads.submit(work)
         try:
-            wait_until(lambda: World(cluster).committed(P0) == 3)
+            wait_for(lambda: World(cluster).committed(P0) == 3)
         finally:
             consumer.close()
         assert len(records.result(20)) == 3

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.fake_orders import cluster_with_orders, fill, offsets
+from harness.sdk_consumers import FAST, P0, Listener, World, blocking, has, read, run, until
 from klamm.client import AsyncConsumer, IllegalStateError, NoOffsetForPartitionError, TopicPartition
 from klamm.client.consume.group import member
-from unit.client.test_consumer import fill, offsets
-from unit.client.test_consumer_groups import FAST, P0, Listener, World, has, read, run, until
-from unit.client.test_consumer_loops import blocking
-from unit.client.test_interrupts import cluster as cluster
 
 pytestmark = pytest.mark.slow
 with_and_without_group = pytest.mark.parametrize("group_id", ["g", None])
 REFUNDS = TopicPartition("refunds", 0)
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with cluster_with_orders(partitions=2) as cluster:
+        yield cluster
 
 
 def test_start_returns_with_partitions_also_for_a_second_member_in_the_same_task() -> None:

@@ -13,7 +13,9 @@ from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.fake_orders import cluster_with_orders, fill
 from harness.record_batches import InterruptibleBuilder
+from harness.sdk_transactions import World
 from klamm.client import Consumer, ConsumerRecord, DeliveryFuture, Producer, TopicPartition
 from klamm.client.consume.positions import PartitionPosition
 from klamm.client.network.loop_thread import is_mine, loop_thread
@@ -24,22 +26,14 @@ from klamm.client.transactions import BlockingTransactionBlock
 from klamm.proto.errors import IllegalStateError
 from klamm.proto.records.codec import build_batch, new_builder
 from unit.client.interrupt import Interrupt
-from unit.client.test_consumer import fill
-from unit.client.test_transactions import World
 
 PARTITIONS = [TopicPartition("orders", number) for number in range(2)]
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        cluster = await FakeCluster().start()
-        cluster.create_topic("orders", len(PARTITIONS))
-        return cluster
-
-    cluster = loop_thread().run(start())
-    yield cluster
-    loop_thread().run(cluster.stop())
+    with cluster_with_orders(partitions=len(PARTITIONS)) as cluster:
+        yield cluster
 
 
 def wait_until(condition: Callable[[], bool]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +11,7 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault, stored_headers
 from harness.fake_controllers import until
+from harness.sdk_producer import HOUR_MS, run
 from klamm.client import AsyncDeliveryFuture, AsyncProducer, TopicPartition
 from klamm.client.produce import producer_core, sender
 from klamm.proto.broker_pb2 import MetadataRequest, ProduceRequest
@@ -29,28 +29,7 @@ from klamm.proto.errors import (
 )
 from klamm.proto.records.codec import read_batch
 
-HOUR_MS = 3_600_000
-"""Longer than any test: something that waits this long never ends in time."""
-
 PATIENT = dict.fromkeys(("request_timeout_ms", "delivery_timeout_ms", "metadata_max_age_ms"), HOUR_MS)
-
-Body = Callable[[FakeCluster, AsyncProducer], Awaitable[None]]
-
-
-def run(body: Body, *, partitions: int = 1, brokers: int = 3, **arguments: Any) -> None:
-    async def main() -> None:
-        async with FakeCluster(brokers) as cluster:
-            cluster.create_topic("orders", partitions)
-            producer = AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **arguments)
-            await producer.start()
-            try:
-                async with asyncio.timeout(30):
-                    await body(cluster, producer)
-                    await producer.close()
-            finally:
-                await producer.close(timeout=0)
-
-    asyncio.run(main())
 
 
 async def send_many(

@@ -8,10 +8,10 @@ import contextlib
 import pytest
 from harness.fake_broker import ProduceFault
 from harness.fake_group_coordinator import GroupFault
+from harness.fake_orders import fill
+from harness.sdk_transactions import INPUT, World, copy, run, silent, until_assigned
 from klamm.client import BadRecordError, KafkaTimeoutError, TransactionAbortableError
 from klamm.proto.errors import ErrorCode
-from unit.client.test_consumer import fill
-from unit.client.test_transactions import INPUT, World, copy, run, silent, until_assigned
 
 pytestmark = pytest.mark.slow
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from harness.generated_records import generated
+from harness.partition_positions import read
 from klamm.client.consume.batch_readers import CursorReader
-from unit.client.consume.test_batch_readers import generated, read
 
 
 @pytest.mark.slow

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from harness.access_rights import add, entry, remove
 from harness.kafka_client import KafkaClient
+from harness.kafka_fetch import NEWEST as NEWEST_FETCH
+from harness.kafka_fetch import fetch, fetch_fields, fill, partitions_of, replica
 from harness.kafka_listener import OneBroker, Serving, one_broker, run_as_a_broker_does, soon
+from harness.kafka_produce import batch, produce
 from kio.schema.errors import ErrorCode
 from klamm.cluster.security.acls import Operation, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
-from unit.broker.kafka.handlers.test_fetch import NEWEST as NEWEST_FETCH
-from unit.broker.kafka.handlers.test_fetch import fetch, fetch_fields, fill, partitions_of, replica
-from unit.broker.kafka.handlers.test_produce import batch, produce
 
 WRITE = entry(Operation.WRITE, ResourceType.TOPIC, "t")
 READ = entry(Operation.READ, ResourceType.TOPIC, "t")

@@ -9,34 +9,23 @@ from datetime import timedelta
 from pathlib import Path
 from random import Random
 from typing import Any, cast
-from uuid import uuid4
 
 import pytest
+from harness.client_quotas import EVERYBODY, limit
 from harness.kafka_client import KafkaClient, decode_response, encode
+from harness.kafka_fetch import fetch, fill, partitions_of
 from harness.kafka_handlers import versions_of
 from harness.kafka_listener import LISTEN, OneBroker, Serving, one_broker, run_as_a_broker_does, soon
 from harness.kafka_messages import message_of
+from harness.kafka_produce import batch, topic_data
 from klamm.broker.kafka.connection import Connection
 from klamm.broker.kafka.messages import class_name, response_schema
 from klamm.broker.kafka.route import find_route
 from klamm.broker.kafka.table import APIS
 from klamm.broker.kafka.throttling import metered, with_throttle_time
 from klamm.broker.security.client_quotas import ClientQuotas
-from klamm.cluster.security.quotas import IP, USER, QuotaEntity, entity_parts
-from klamm.proto.command_pb2 import AlterClientQuotasCommand, Command
+from klamm.cluster.security.quotas import IP
 from klamm.proto.errors import ErrorCode
-from klamm.proto.security_pb2 import ClientQuota
-from unit.broker.kafka.handlers.test_fetch import fetch, fill, partitions_of
-from unit.broker.kafka.handlers.test_produce import batch, topic_data
-
-EVERYBODY: QuotaEntity = ((USER, None),)
-
-
-async def limit(broker: OneBroker, entity: QuotaEntity, **limits: float) -> None:
-    quotas = [ClientQuota(entity=entity_parts(entity), key=key, value=value) for key, value in limits.items()]
-    command = Command(request_id=uuid4().bytes, alter_client_quotas=AlterClientQuotasCommand(quotas=quotas))
-    response = await broker.kafka.controllers.submit(command, timeout_ms=1_000)
-    assert [each.error_code for each in response.alter_client_quotas.entities] == [ErrorCode.NONE]
 
 
 def run(tmp_path: Path, test: Any) -> None:

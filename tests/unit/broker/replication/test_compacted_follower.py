@@ -5,63 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
-from harness.inline_conflicts import InlineConflicts
+from harness.follower import follower_of, image, response
 from harness.keyed_logs import COMPACTED, KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
+from harness.leader_session import Host
 from klamm.broker.replication.fetch import _divergence
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch
-from klamm.broker.replication.problems import ReplicaProblems
 from klamm.broker.replication.rules.follower import SetAsideFirst
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.partition import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
-from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
-from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse, ReplicaPartitionData
-from unit.broker.replication.streams.test_leader_session import Host
-
-
-def follower_of(disk: CleanedDisk, epoch: int, *, is_unclean: bool = False) -> Partition:
-    """`is_unclean`: the epoch began with an unclean election."""
-    host = cast(Any, SimpleNamespace(broker_id=BrokerId(1), clock=disk.clock))
-    host.problems, host.conflicts = ReplicaProblems(1, disk.clock), InlineConflicts()
-    partition = Partition(
-        host,
-        topic="topic",
-        topic_id_partition=KEY,
-        log=disk.log,
-        high_watermark=disk.log.log_end_offset,
-        config=TopicConfig.resolve({"cleanup.policy": "compact"}),
-    )
-    unclean_epoch = LeaderEpoch(epoch if is_unclean else -1)
-    assert partition.follow(replace(image(leader=2, isr=(2,), epoch=epoch), unclean_leader_epoch=unclean_epoch))
-    return partition
-
-
-def image(*, leader: int, isr: tuple[int, ...], epoch: int) -> PartitionImage:
-    return PartitionImage(
-        topic_id=TOPIC_ID,
-        partition=0,
-        replicas=(BrokerId(1), BrokerId(2), BrokerId(3)),
-        isr=tuple(map(BrokerId, isr)),
-        leader=BrokerId(leader),
-        leader_epoch=LeaderEpoch(epoch),
-        partition_epoch=PartitionEpoch(9),
-    )
-
-
-def response(partition: Partition, **fields: Any) -> ReplicaPartitionData:
-    return ReplicaPartitionData(
-        topic_id=TOPIC_ID.bytes,
-        leader_epoch=cast(int, partition.leader_epoch),
-        fetch_offset=partition.log.log_end_offset,
-        **fields,
-    )
+from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset
+from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse
 
 
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])

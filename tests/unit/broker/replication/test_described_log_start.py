@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from harness.damaged_folder import Folder
 from klamm.broker.replication.log_description import describe_log
 from klamm.proto.command_pb2 import ReplicaLog
 from klamm.proto.identifiers import Offset
-from unit.broker.log.folder.test_wrong_segments import Folder
 
 
 def test_only_a_log_start_that_is_explained_counts_as_a_deletion() -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from harness.follower import follower_of, response
 from harness.keyed_logs import COMPACTED, CleanedDisk, append_keyed, records
 from klamm.broker.replication.partition import Partition
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 from klamm.proto.replication_pb2 import EpochEndOffset
-from unit.broker.replication.test_compacted_follower import follower_of, response
 
 COMMITTED, LEADERS_START, OWN_END = 30, 35, 40
 DELETED_BY_TIME = replace(COMPACTED, compacted=False)

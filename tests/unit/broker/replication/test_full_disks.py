@@ -7,27 +7,12 @@ import logging
 from collections.abc import Iterable
 
 import pytest
+from harness.three_replicas import ALL, RESERVE, fetch, leave, led, manager, partition, produce, simulated, topic
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_replica_manager import fetch, led, manager, partition, produce, simulated, topic
 
 pytestmark = pytest.mark.slow
-
-DISK = 10_000_000  # the reserve is a twentieth
-RESERVE = DISK // 20
-ALL = (1, 2, 3)
-
-
-def leave(cluster: ReplicaWorld, free_bytes: int, brokers: Iterable[int] = ALL) -> None:
-    """Fills the disks with other files, or removes some of those, until this much is free."""
-    for number in brokers:
-        disk = cluster.brokers[BrokerId(number)].disk
-        disk.capacity = DISK
-        descriptor = disk.open("/others", create=True)
-        disk.truncate(descriptor, 0)
-        disk.truncate(descriptor, DISK - disk.used - free_bytes)
-        disk.close(descriptor)
 
 
 async def measured(cluster: ReplicaWorld, is_full: bool, brokers: Iterable[int] = ALL) -> None:

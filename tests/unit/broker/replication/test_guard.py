@@ -8,6 +8,7 @@ from collections.abc import Callable
 from uuid import UUID
 
 import pytest
+from harness.three_replicas import RESERVE, leave, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.set_aside import SetAside, SetAsideReason
 from klamm.broker.replication.problems import ProblemKind
@@ -15,8 +16,6 @@ from klamm.broker.replication.record_deletion import RecordDeletion
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, Offset, TopicPartition
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
-from unit.broker.replication.test_full_disks import RESERVE, leave
-from unit.broker.replication.test_replica_manager import led, manager, partition, produce, replica, simulated, topic
 
 DAY_MS = 86_400_000
 HALF_SEGMENT = b"v" * 500_000

@@ -5,21 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from harness.three_replicas import cut_off, fetch, led, manager, partition, produce, simulated, topic
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition_request import EpochEndOffsetOutcome
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicPartition
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_replica_manager import (
-    cut_off,
-    fetch,
-    led,
-    manager,
-    partition,
-    produce,
-    simulated,
-    topic,
-)
 
 
 def leader_of(cluster: ReplicaWorld, number: int) -> LeaderReplica:

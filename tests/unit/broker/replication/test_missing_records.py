@@ -6,13 +6,12 @@ import asyncio
 
 import pytest
 from harness.record_batches import record_batch
+from harness.three_replicas import delete, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.replication.missing_records import LOSS_SHOWN_MS
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.transaction_marker import TransactionMarker
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_record_deletion import delete
-from unit.broker.replication.test_replica_manager import led, manager, partition, produce, replica, simulated, topic
 
 
 async def restart_without_the_last_two_of_five(cluster: ReplicaWorld, number: int) -> None:

@@ -6,13 +6,13 @@ import errno
 from dataclasses import replace
 
 import pytest
+from harness.follower import follower_of, image, response
 from harness.keyed_logs import CleanedDisk, append_keyed, records
 from harness.record_batches import record_batch
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.replication.rules.follower import BackOff, StartOverAt
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import Offset
-from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
 @pytest.mark.rules("27")

@@ -7,6 +7,7 @@ import errno
 import logging
 
 import pytest
+from harness.three_replicas import fetch, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.replication import partitions
 from klamm.cluster.records import CONFIG_RESOURCE_BROKER
 from klamm.proto.command_pb2 import (
@@ -19,16 +20,6 @@ from klamm.proto.command_pb2 import (
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_replica_manager import (
-    fetch,
-    led,
-    manager,
-    partition,
-    produce,
-    replica,
-    simulated,
-    topic,
-)
 
 
 @pytest.mark.rules("24")

@@ -3,37 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from random import Random
 
 import pytest
 from harness.keyed_logs import keyed_batch
-from harness.virtual_loop import VirtualLoop, run_virtual
+from harness.three_replicas import delete, manager, simulated
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion, RecordDeletionOutcome
-from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.cluster.process import time_slice
 from klamm.proto.command_pb2 import Command, DeleteTopicsCommand, TopicReference
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, Offset, TopicPartition
 from simulator.worlds.replicas import ReplicaWorld
-
-
-def simulated(test: Callable[[ReplicaWorld], Awaitable[None]]) -> None:
-    async def main(loop: VirtualLoop) -> None:
-        cluster = ReplicaWorld(loop, Random(7))
-        await cluster.start()
-        await test(cluster)
-        await cluster.stop()
-        assert not cluster.errors
-
-    run_virtual(main)
-
-
-def manager(cluster: ReplicaWorld, number: int) -> ReplicaManager:
-    found = cluster.brokers[BrokerId(number)].manager
-    assert found is not None
-    return found
 
 
 async def topic_with_records(cluster: ReplicaWorld, count: int = 10, name: str = "t", **configs: str) -> None:
@@ -47,20 +27,6 @@ async def topic_with_records(cluster: ReplicaWorld, count: int = 10, name: str =
     for _ in range(count):
         records = bytes(keyed_batch(((b"key", b"value"),), timestamp=cluster.now_ms))
         await manager(cluster, 1).appender.produce([PartitionProduce(name, None, 0, None, records)], -1, 1_000)
-
-
-async def delete(
-    cluster: ReplicaWorld,
-    offset: int,
-    *,
-    number: int = 1,
-    timeout_ms: int = 5_000,
-    name: str = "t",
-    partition: int = 0,
-) -> RecordDeletionOutcome:
-    wanted = RecordDeletion(TopicPartition(name, partition), offset)
-    [outcome] = await manager(cluster, number).delete_records([wanted], timeout_ms)
-    return outcome
 
 
 def log_starts(cluster: ReplicaWorld) -> list[int]:

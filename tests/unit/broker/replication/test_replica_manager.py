@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import Awaitable, Callable, Coroutine
-from random import Random
+from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import patch
 from weakref import ReferenceType, ref
@@ -15,23 +14,20 @@ from crc32c import crc32c
 from harness.fetching import fetch_from
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
-from harness.virtual_loop import VirtualLoop, run_virtual
+from harness.three_replicas import cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.consumer_read import read_for_consumer
 from klamm.broker.replication import fetch as fetch_module
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import (
-    FetchOutcome,
     PartitionFetch,
     PartitionProduce,
-    ProduceOutcome,
 )
-from klamm.broker.replication.replica_manager import ReplicaManager
 from klamm.proto import broker_pb2
 from klamm.proto.command_pb2 import AlterPartitionReassignmentsCommand, Command, ReassignablePartition
 from klamm.proto.errors import ErrorCode, InvalidRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import batches, parse_header
-from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
+from simulator.worlds.replicas import ReplicaWorld
 from simulator.worlds.replication_oracles import read_log
 
 _CRC = 17  # its position in a batch; it covers everything after it
@@ -39,97 +35,6 @@ _ATTRIBUTES_LOW_BYTE = 22
 _CONTROL = 0x20
 
 Test = Callable[[ReplicaWorld], Awaitable[None]]
-
-
-def simulated(test: Callable[..., Coroutine[Any, Any, None]], *arguments: Any) -> None:
-    """Runs a test on a cluster of three."""
-
-    async def main(loop: VirtualLoop) -> None:
-        cluster = ReplicaWorld(loop, Random(7))
-        await cluster.start()
-        try:
-            await test(cluster, *arguments)
-        except BaseException:
-            print(cluster.describe())
-            raise
-        await cluster.stop()
-        assert not cluster.errors
-
-    run_virtual(main)
-
-
-async def topic(cluster: ReplicaWorld, name: str = "t", replicas: tuple[int, ...] = (1, 2, 3), **configs: str) -> None:
-    cluster.create_topic(name, [list(replicas)], **configs)
-    await cluster.until(lambda: all(replica(cluster, number, name) for number in replicas))
-    await cluster.until(lambda: led(cluster, replicas[0], name))
-
-
-def manager(cluster: ReplicaWorld, number: int) -> ReplicaManager:
-    found = cluster.brokers[number].manager  # type: ignore[index]
-    assert found is not None
-    return found
-
-
-def replica(cluster: ReplicaWorld, number: int, name: str = "t") -> Partition | None:
-    found: SimulatedBroker = cluster.brokers[number]  # type: ignore[index]
-    return None if found.manager is None else found.manager.partitions.get(name, 0)
-
-
-def partition(cluster: ReplicaWorld, number: int, name: str = "t") -> Partition:
-    found = replica(cluster, number, name)
-    assert found is not None
-    return found
-
-
-def led(cluster: ReplicaWorld, number: int, name: str = "t") -> bool:
-    found = replica(cluster, number, name)
-    return found is not None and found.leader is not None and found.failure is None
-
-
-async def produce(
-    cluster: ReplicaWorld,
-    number: int,
-    *values: bytes,
-    acks: int = -1,
-    timeout_ms: int = 1_000,
-    name: str = "t",
-    epoch: int | None = None,
-    topic_id: TopicId | None = None,
-    is_own_state: bool = False,
-    **batch: Any,
-) -> ProduceOutcome:
-    records = bytes(record_batch(values or (b"value",), timestamps=cluster.now_ms, **batch))
-    request = PartitionProduce(name, topic_id, 0, None if epoch is None else LeaderEpoch(epoch), records, is_own_state)
-    [outcome] = await manager(cluster, number).appender.produce([request], acks, timeout_ms)
-    return outcome
-
-
-async def fetch(
-    cluster: ReplicaWorld,
-    number: int,
-    offset: int,
-    *,
-    wait_ms: int = 0,
-    min_bytes: int = 1,
-    last_epoch: int | None = None,
-    epoch: int | None = None,
-) -> FetchOutcome:
-    request = PartitionFetch(
-        "t",
-        None,
-        0,
-        None if epoch is None else LeaderEpoch(epoch),
-        Offset(offset),
-        1 << 20,
-        None if last_epoch is None else LeaderEpoch(last_epoch),
-    )
-    [outcome] = await fetch_from(manager(cluster, number).reader, [request], wait_ms, min_bytes, 1 << 20)
-    return outcome
-
-
-def cut_off(cluster: ReplicaWorld, number: int, *others: int) -> None:
-    for other in others:
-        cluster.cut(number, other, break_streams=False)
 
 
 # --- produce -------------------------------------------------------------------------------------------------

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 from harness.committed_reader import read_committed
+from harness.compaction_story import SETTINGS, Story, told
+from harness.three_replicas import led, partition, replica, topic
 from klamm.broker.log.state_file import Doubt
-from unit.broker.replication.test_coordinated_compaction import SETTINGS, Story, told
-from unit.broker.replication.test_replica_manager import led, partition, replica, topic
 
 pytestmark = pytest.mark.slow
 

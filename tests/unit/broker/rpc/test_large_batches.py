@@ -12,6 +12,7 @@ from harness import strange_batches
 from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
+from harness.three_replicas import manager, partition, produce, simulated, topic
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
 from klamm.broker.rpc import large_batches
@@ -22,7 +23,6 @@ from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, Partit
 from klamm.proto.errors import ErrorCode, InvalidRequestError, RequestTimedOutError
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, TopicPartition
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_replica_manager import manager, partition, produce, simulated, topic
 
 LARGE = bytes(USUAL_BATCH_BYTES_MAX)
 SMALL = bytes(record_batch([bytes(100)]))

@@ -11,6 +11,18 @@ from typing import Any, cast
 
 import grpc
 import pytest
+from harness.grpc_logins import (
+    PASSWORD,
+    SASL,
+    USER,
+    Served,
+    UnauthenticatedCall,
+    login_of,
+    refusal,
+    run,
+    serving,
+    token_of,
+)
 from harness.kafka_listener import soon
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition_request import LATEST_TIMESTAMP
@@ -41,18 +53,6 @@ from klamm.proto.command_pb2 import ReplaceSecretCommand
 from klamm.proto.errors import ErrorCode, SaslAuthenticationFailedError
 from klamm.proto.identifiers import TopicPartition
 from klamm.transport.channels import client_channel
-from unit.broker.rpc.test_logins import (
-    PASSWORD,
-    SASL,
-    USER,
-    Served,
-    UnauthenticatedCall,
-    login_of,
-    refusal,
-    run,
-    serving,
-    token_of,
-)
 
 
 def test_a_login_that_ends_while_a_response_is_sent_does_not_break_the_sending() -> None:

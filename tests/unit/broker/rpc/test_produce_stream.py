@@ -13,6 +13,7 @@ from weakref import ref
 import pytest
 from harness.grpc_service import NOBODY, Call, grpc_service
 from harness.record_batches import record_batch
+from harness.three_replicas import manager, simulated, topic
 from klamm.broker.replication import slow_appends
 from klamm.broker.replication.batches import batch_preparation
 from klamm.broker.rpc.produce_stream import ProduceStream
@@ -20,7 +21,6 @@ from klamm.broker.rpc.service import BrokerService
 from klamm.proto import broker_pb2
 from klamm.proto.errors import ErrorCode
 from simulator.worlds.replicas import ReplicaWorld
-from unit.broker.replication.test_replica_manager import manager, simulated, topic
 
 T = TypeVar("T")
 

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_group_coordinator import GroupFault
+from harness.fake_orders import cluster_with_orders, fill
+from harness.klamm_command import klamm
 from klamm.client import Admin, Consumer, ConsumerRebalanceListener, KafkaError, OffsetAndMetadata, TopicPartition
-from klamm.client.network.loop_thread import loop_thread
 from klamm.proto.errors import (
     CommitFailedError,
     ErrorCode,
@@ -21,24 +22,16 @@ from klamm.proto.errors import (
     UnknownMemberIdError,
     WakeupError,
 )
-from unit.cli.test_client_commands import klamm
-from unit.client.test_consumer import fill
 
 P0, P1 = TopicPartition("orders", 0), TopicPartition("orders", 1)
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        cluster = await FakeCluster().start()
-        cluster.create_topic("orders", 2)
+    with cluster_with_orders(partitions=2) as cluster:
         fill(cluster, 0, 20)
         fill(cluster, 1, 30)
-        return cluster
-
-    cluster = loop_thread().run(start())
-    yield cluster
-    loop_thread().run(cluster.stop())
+        yield cluster
 
 
 @pytest.fixture

@@ -10,25 +10,19 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_group_coordinator import GroupFault
+from harness.fake_orders import cluster_with_orders
+from harness.klamm_command import klamm
 from klamm.client import Admin, Consumer, Producer, ProducerFencedError, TopicPartition
-from klamm.client.network.loop_thread import loop_thread
 from klamm.client.structs import AbortTransactionSpec, TransactionListing
 from klamm.proto.errors import ErrorCode, TransactionalIdNotFoundError, UnknownTopicOrPartitionError
-from unit.cli.test_client_commands import klamm
 
 PARTITION = TopicPartition("orders", 1)
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        cluster = await FakeCluster().start()
-        cluster.create_topic("orders", 2)
-        return cluster
-
-    cluster = loop_thread().run(start())
-    yield cluster
-    loop_thread().run(cluster.stop())
+    with cluster_with_orders(partitions=2) as cluster:
+        yield cluster
 
 
 @pytest.fixture

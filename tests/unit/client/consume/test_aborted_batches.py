@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from harness.partition_positions import at, taken
 from klamm.client.consume.positions import Checkpoint, PartitionPosition
 from klamm.client.structs import EARLIEST
 from klamm.proto.errors import CorruptRecordError
@@ -12,7 +13,6 @@ from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, Topi
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder, set_producer
 from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
-from unit.client.consume.test_positions import at, taken
 
 
 class Log:

@@ -3,50 +3,16 @@
 from __future__ import annotations
 
 from random import Random
-from typing import Any
 
 import pytest
+from harness.generated_records import generated
+from harness.partition_positions import read
 from harness.strange_batches import STRANGE, batch, record
 from klamm.client.consume import batch_readers
 from klamm.client.consume.batch_readers import CodecReader, CursorReader
 from klamm.client.consume.positions import PartitionPosition
-from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.codec import compress
-
-
-def generated(random: Random, *, is_damaged: bool) -> bytes:
-    """A batch with a right CRC. Its offsets have gaps, as after compaction."""
-
-    def content() -> bytes | None:
-        return random.choice((None, b"", random.randbytes(random.choice((1, 63, 64, 200)))))
-
-    count, records = random.randrange(1, 5), bytearray()
-    for number in range(count):
-        headers = [(random.choice(("", "id", "größe")).encode(), content()) for _ in range(random.randrange(3))]
-        time = random.choice((0, -1001, 70, 2**40))
-        records += record(50 * number, time=time, key=content(), value=content(), headers=headers)
-    if is_damaged:
-        # One wrong bit that leaves each number as long as it was, or a missing record.
-        records[random.randrange(len(records))] ^= 1 << random.randrange(7)
-        count += random.choice((0, 0, 0, -1))
-    compression = random.randrange(5)
-    data = compress(bytes(records), compression) if compression else bytes(records)
-    attributes = compression | random.choice((0, 8))
-    return batch(data, count, now_ms=1000, newest=5, attributes=attributes, last_offset_delta=1000)
-
-
-def read(reader: Any, data: bytes, first: int = 0) -> tuple[list[Any], bool]:
-    """Returns the records, and whether an error has followed them."""
-    position, found = PartitionPosition(TopicPartition("orders", 3), reset=None), []
-    position.seek(first)
-    position.add(data)
-    try:
-        while records := position.take(2, reader, check_crc=True):
-            found += records
-    except CorruptRecordError:
-        return found, True
-    return found, False
 
 
 @pytest.mark.slow

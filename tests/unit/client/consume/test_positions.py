@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from klamm.client.consume.batch_readers import CodecReader
-from klamm.client.consume.positions import PartitionPosition
+from harness.partition_positions import at, taken
 from klamm.client.structs import EARLIEST, LATEST
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError
-from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import set_offset_and_epoch
 from klamm.proto.records.codec import build_batch, new_builder
 
@@ -19,16 +17,6 @@ def batch(base: int, count: int, epoch: int = 0) -> bytes:
     data = build_batch(builder, 0)
     set_offset_and_epoch(data, base, epoch)
     return bytes(data)
-
-
-def at(offset: int) -> PartitionPosition:
-    position = PartitionPosition(TopicPartition("orders", 0), reset=None)
-    position.seek(offset)
-    return position
-
-
-def taken(position: PartitionPosition, most: int = 100) -> list[int]:
-    return [record.offset for record in position.take(most, CodecReader(), check_crc=True)]
 
 
 def test_a_batch_that_begins_below_the_position_is_cut() -> None:

@@ -7,11 +7,11 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from harness.statuses import broker_status, controller_status, status_with
 from klamm.client.operations.status import cluster_status as module
 from klamm.client.operations.status import remote
 from klamm.client.operations.status.cluster_status import (
     ClusterStatus,
-    NodeStatus,
     TopicStatus,
     cluster_status,
     wait_until_healthy,
@@ -21,71 +21,25 @@ from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.errors import NodeNotReadyError
 
 
-def _controller(**changes: object) -> NodeStatus:
-    fields: dict[str, object] = {
-        "node": "controller-1",
-        "role": "controller",
-        "node_id": 1,
-        "pid": 11,
-        "address": "127.0.0.1:9292",
-        "data_folder": "/d/c",
-        "log": "/d/log.txt",
-        "process": "running",
-        "lag": 0,
-        "is_leader": True,
-        "voter": True,
-    }
-    return NodeStatus(**{**fields, **changes})  # type: ignore[arg-type]
-
-
-def _broker(**changes: object) -> NodeStatus:
-    fields: dict[str, object] = {
-        "node": "broker-1",
-        "role": "broker",
-        "node_id": 1,
-        "pid": 12,
-        "address": "127.0.0.1:9192",
-        "data_folder": "/d/b",
-        "log": "/d/log.txt",
-        "process": "running",
-        "fenced": False,
-        "broker_epoch": 5,
-        "kafka_address": "127.0.0.1:9092",
-    }
-    return NodeStatus(**{**fields, **changes})  # type: ignore[arg-type]
-
-
-def _status(*nodes: NodeStatus, **changes: object) -> ClusterStatus:
-    fields: dict[str, object] = {
-        "cluster_id": "c",
-        "bootstrap_servers": "127.0.0.1:9192",
-        "controller_epoch": 3,
-        "active_controller": "controller-1",
-        "nodes": nodes or (_controller(), _broker()),
-        "topics": (TopicStatus("t", 3, (), ()),),
-    }
-    return ClusterStatus(**{**fields, **changes})  # type: ignore[arg-type]
-
-
 def test_healthy() -> None:
-    assert _status().healthy
-    assert _status().to_json()["healthy"] is True
+    assert status_with().healthy
+    assert status_with().to_json()["healthy"] is True
 
 
 @pytest.mark.parametrize(
     "status",
     [
-        _status(_controller(process="down", pid=None), _broker()),
-        _status(_controller(), _broker(process="paused")),
-        _status(_controller(), _broker(fenced=True)),
-        _status(_controller(), _broker(fenced=None)),
-        _status(_controller(), _broker(disk="full")),
-        _status(_controller(voter=False), _broker()),
-        _status(_controller(voter=None), _broker()),
-        _status(active_controller=None),
-        _status(topics=None),
-        _status(topics=(TopicStatus("t", 3, (1,), ()),)),
-        _status(topics=(TopicStatus("t", 3, (), (2,)),)),
+        status_with(controller_status(process="down", pid=None), broker_status()),
+        status_with(controller_status(), broker_status(process="paused")),
+        status_with(controller_status(), broker_status(fenced=True)),
+        status_with(controller_status(), broker_status(fenced=None)),
+        status_with(controller_status(), broker_status(disk="full")),
+        status_with(controller_status(voter=False), broker_status()),
+        status_with(controller_status(voter=None), broker_status()),
+        status_with(active_controller=None),
+        status_with(topics=None),
+        status_with(topics=(TopicStatus("t", 3, (1,), ()),)),
+        status_with(topics=(TopicStatus("t", 3, (), (2,)),)),
     ],
 )
 def test_not_healthy(status: ClusterStatus) -> None:
@@ -93,7 +47,7 @@ def test_not_healthy(status: ClusterStatus) -> None:
 
 
 def test_a_controller_that_waits_for_its_vote_is_a_problem() -> None:
-    (problem,) = _status(observers=(2,)).problems
+    (problem,) = status_with(observers=(2,)).problems
     assert "klamm controller add 2" in problem
 
 
@@ -121,40 +75,42 @@ def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_ma
     rows = [
         re.escape(row).replace(r"\.\.\.", ".+") for row in re.findall(r"^\| (?!`|-)(.+?) \| ", section, re.MULTILINE)
     ]
-    found = _status(
-        _controller(process="unreachable"),
-        _controller(voter=False, data_folder=None),
-        _broker(fenced=True, disk="full"),
-        _broker(process="shutting down"),
+    found = status_with(
+        controller_status(process="unreachable"),
+        controller_status(voter=False, data_folder=None),
+        broker_status(fenced=True, disk="full"),
+        broker_status(process="shutting down"),
         active_controller=None,
         topics=(TopicStatus("t", 3, (1,), (2,)),),
     ).problems
     assert len(found) == 8
-    for problem in [*found, *_status(topics=None).problems]:
+    for problem in [*found, *status_with(topics=None).problems]:
         assert any(re.match(row, problem) for row in rows), problem
 
 
 def test_the_command_that_readmits_a_controller_is_the_one_for_this_cluster() -> None:
-    assert "`klamm controller readmit`" in _status(_controller(voter=False)).problems[0]
-    elsewhere = _status(_controller(voter=False, data_folder=None)).problems[0]
+    assert "`klamm controller readmit`" in status_with(controller_status(voter=False)).problems[0]
+    elsewhere = status_with(controller_status(voter=False, data_folder=None)).problems[0]
     assert "`klamm node format --help`" in elsewhere
 
 
 def test_state_in_words() -> None:
-    assert [_controller().state, _controller(is_leader=False).state] == ["running, leader", "running"]
-    assert [_broker().state, _broker(fenced=True).state, _broker(process="down").state] == [
+    assert [controller_status().state, controller_status(is_leader=False).state] == ["running, leader", "running"]
+    assert [broker_status().state, broker_status(fenced=True).state, broker_status(process="down").state] == [
         "running",
         "running, fenced",
         "down",
     ]
-    assert _broker(in_maintenance=True).state == "running, in maintenance"
+    assert broker_status(in_maintenance=True).state == "running, in maintenance"
 
 
 def test_only_a_full_disk_is_a_problem() -> None:
-    nearly, full = _broker(disk="nearly full"), _broker(node="broker-2", disk="full")
-    assert _status(_controller(), nearly).healthy
-    assert _status(_controller(), full).problems == ["the disk of broker-2 is full, so that clients cannot write"]
-    assert [nearly.state, full.state, _broker(disk="ok").state] == [
+    nearly, full = broker_status(disk="nearly full"), broker_status(node="broker-2", disk="full")
+    assert status_with(controller_status(), nearly).healthy
+    assert status_with(controller_status(), full).problems == [
+        "the disk of broker-2 is full, so that clients cannot write"
+    ]
+    assert [nearly.state, full.state, broker_status(disk="ok").state] == [
         "running, disk nearly full",
         "running, disk full",
         "running",
@@ -178,15 +134,15 @@ def test_the_status_is_built_from_the_responses() -> None:
 
 def test_waiting_reports_each_change_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "_POLL_SECONDS", 0)
-    fenced = _status(_broker(fenced=True))
+    fenced = status_with(broker_status(fenced=True))
     reported: list[list[str]] = []
-    read = Mock(side_effect=[NodeNotReadyError("no broker responds"), fenced, fenced, _status()])
+    read = Mock(side_effect=[NodeNotReadyError("no broker responds"), fenced, fenced, status_with()])
     assert wait_until_healthy(read, 3600, reported.append).healthy
     assert reported == [["no broker responds"], ["broker-1 is fenced"]]
 
 
 def test_waiting_ends_with_the_last_status_or_error() -> None:
-    fenced = _status(_broker(fenced=True))
+    fenced = status_with(broker_status(fenced=True))
     assert wait_until_healthy(lambda: fenced, 0, Mock()) is fenced
     with pytest.raises(NodeNotReadyError):
         wait_until_healthy(Mock(side_effect=NodeNotReadyError("no broker responds")), 0, Mock())

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.fake_orders import cluster_with_orders
 from klamm.client import Admin, Producer
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.operations.record_range import END
@@ -19,14 +20,9 @@ from klamm.testing import wait_until
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    async def start() -> FakeCluster:
-        return await FakeCluster().start()
-
-    cluster = loop_thread().run(start())
-    cluster.create_topic("orders", 2)
-    write(cluster)
-    yield cluster
-    loop_thread().run(cluster.stop())
+    with cluster_with_orders(partitions=2) as cluster:
+        write(cluster)
+        yield cluster
 
 
 @pytest.fixture

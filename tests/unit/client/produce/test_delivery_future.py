@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault
+from harness.sdk_producer import HOUR_MS, run
 from klamm.client import AsyncDeliveryFuture, AsyncProducer, TopicPartition
 from klamm.proto.errors import ErrorCode, IllegalArgumentError, InvalidRecordError, KafkaConfigurationError
-from unit.client.test_producer import HOUR_MS, run
 
 
 def test_futures_work_with_the_functions_of_asyncio() -> None:

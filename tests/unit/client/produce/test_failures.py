@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault
+from harness.fake_orders import cluster_with_orders
 from klamm.client import AsyncProducer, DeliveryFuture, Producer, TopicPartition, tracing
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.produce.failures import Failure, Failures
@@ -23,7 +24,12 @@ from klamm.proto.errors import (
     TransactionAbortableError,
     TransactionAbortedError,
 )
-from unit.client.test_blocking_clients import cluster as cluster
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with cluster_with_orders(partitions=3) as cluster:
+        yield cluster
 
 
 def refuse_all(cluster: FakeCluster, error: ErrorCode = ErrorCode.INVALID_RECORD) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from harness.damaged_folder import Folder
 from klamm.broker.log.folder.survey import survey_logs
 from klamm.controller.recovery.forks import find_forks
 from klamm.controller.recovery.plan import RecoveryError, plan_recovery
 from klamm.proto.identifiers import Offset
 from klamm.proto.recovery_pb2 import BrokerSurvey, Survey
-from unit.broker.log.folder.test_wrong_segments import Folder
 
 
 def written(*epochs: str, index_interval_bytes: int = 1) -> Folder:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 import pytest
+from harness.generated_records import keys_in
 from harness.strange_batches import batch as new_batch
 from harness.strange_batches import record
 from hypothesis import given
@@ -15,7 +16,6 @@ from klamm.proto.records.batch import HEADER_SIZE
 from klamm.proto.records.check import RecordCheck
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.scan import scan_records
-from unit.proto.records.test_cursor import keys_in
 
 
 class Found(NamedTuple):

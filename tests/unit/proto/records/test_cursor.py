@@ -3,27 +3,13 @@
 from __future__ import annotations
 
 import tracemalloc
-from collections.abc import Iterator
 from contextlib import suppress
 
-from harness.strange_batches import batch as new_batch
+from harness.generated_records import Row, keys_in, records_of, rows, steps
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.errors import CorruptRecordError
-from klamm.proto.records.batch import parse_header
-from klamm.proto.records.cursor import RecordCursor
 from klamm.proto.records.scan import scan_records, timestamp_delta_at, write_varint
-from unit.proto.records.test_scan import Row, records_of, rows
-
-
-def steps(records: bytes, count: int) -> Iterator[RecordCursor]:
-    cursor = RecordCursor(parse_header(new_batch(b"", count, now_ms=0)), records, 0, len(records))
-    while cursor.advance_to_key():
-        yield cursor
-
-
-def keys_in(records: bytes, count: int) -> list[tuple[int, bytes | None, bool]]:
-    return [(cursor.offset, cursor.key, cursor.is_tombstone()) for cursor in steps(records, count)]
 
 
 @given(rows)

@@ -3,32 +3,16 @@
 from __future__ import annotations
 
 import pytest
+from harness.generated_records import Row, records_of, rows
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.errors import CorruptRecordError
-from klamm.proto.records.batch import HEADER_SIZE
-from klamm.proto.records.codec import new_builder
 from klamm.proto.records.scan import (
     read_varint,
     scan_records,
     timestamp_delta_at,
     write_varint,
 )
-
-Row = tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]
-blobs = st.none() | st.binary(max_size=200)
-rows = st.lists(
-    st.tuples(st.integers(-(2**40), 2**40), blobs, blobs, st.lists(st.tuples(st.text(max_size=5), st.binary()))),
-    min_size=1,
-    max_size=8,
-)
-
-
-def records_of(content: list[Row]) -> bytes:
-    builder = new_builder(1 << 24)
-    for index, (timestamp, key, value, headers) in enumerate(content):
-        builder.append(index, timestamp + 2**41, key, value, headers)
-    return bytes(builder.build())[HEADER_SIZE:]
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.binary(max_size=3))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from harness.generated_records import steps
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import CONTROL_FLAG, HEADER_SIZE, RecordBatchHeader, check_batch, parse_header
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import MARKER_BYTES_MAX, TransactionMarker, encode_marker, read_marker
-from unit.proto.records.test_cursor import steps
 
 MARKER = TransactionMarker(ProducerId(7), ProducerEpoch(3), LeaderEpoch(9), True)
 

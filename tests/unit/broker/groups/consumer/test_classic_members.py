@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 import pytest
 from harness import classic_groups
+from harness.classic_members import join, numbers, subscription, sync
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.broker.coordination.effects import Append
 from klamm.broker.groups.group_config import ConsumerGroupConfig, GroupConfig
@@ -17,40 +17,12 @@ from klamm.broker.groups.group_request import (
     LeaveRequest,
     LeaveResult,
     LeavingMember,
-    SyncResult,
 )
-from klamm.proto.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
+from klamm.proto.consumer_protocol import ConsumerProtocolAssignment
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import TopicPartition
 
 NONE = ErrorCode.NONE
-
-
-def subscription(owned: Iterable[int] = (), **fields: Any) -> bytes:
-    partitions = tuple(TopicPartition("t", number) for number in owned)
-    return ConsumerProtocolSubscription(**{"topics": ("t",), "owned_partitions": partitions} | fields).encode()
-
-
-def join(test: GroupUnderTest, member_id: str = "", owned: Iterable[int] = (), **changes: Any) -> JoinResult:
-    request = classic_groups.join(member_id, **{"protocols": (("range", subscription(owned)),)} | changes)
-    ticket = test.new_ticket()
-    test.carry_out(test.group.join(request, ticket, test.now_ms))
-    result = test.responses.pop(ticket)
-    assert isinstance(result, JoinResult)
-    return result
-
-
-def sync(test: GroupUnderTest, joined: JoinResult, **changes: Any) -> SyncResult:
-    ticket = test.new_ticket()
-    test.carry_out(test.group.sync(classic_groups.sync(joined, **changes), ticket, test.now_ms))
-    result = test.responses.pop(ticket)
-    assert isinstance(result, SyncResult)
-    return result
-
-
-def numbers(synced: SyncResult) -> list[int]:
-    assert synced.error is NONE, synced
-    return [one.partition for one in ConsumerProtocolAssignment.decode(synced.assignment).partitions]
 
 
 def beat(test: GroupUnderTest, joined: JoinResult, **changes: Any) -> ErrorCode:

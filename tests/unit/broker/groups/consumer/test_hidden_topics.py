@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from harness.classic_members import join, numbers, sync
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.proto.errors import ErrorCode
-from unit.broker.groups.consumer.test_classic_members import join, numbers, sync
 
 TOPICS = FakeTopics({"t": 1, "hidden": 1})
 

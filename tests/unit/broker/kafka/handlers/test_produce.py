@@ -12,55 +12,14 @@ from uuid import UUID
 
 import pytest
 from harness.kafka_client import KafkaClient, encode, part, request
-from harness.kafka_handlers import versions_of
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.kafka_messages import hostile
+from harness.kafka_produce import NEWEST, SECOND, VERSIONS, batch, produce, topic_data
 from harness.raw_client import lying_batch
-from harness.record_batches import record_batch
 from kio.schema.errors import ErrorCode
 from klamm.broker.kafka.handlers.produce import _read_one_batch, _request_of, read_request
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from klamm.proto.errors import KafkaStorageError
-
-SECOND = timedelta(seconds=1)
-VERSIONS = versions_of("produce")
-NEWEST = VERSIONS[-1]
-
-
-def topic_data(broker: OneBroker, version: int, topics: dict[str, dict[int, bytes | None]]) -> tuple[Any, ...]:
-    data = []
-    for name, records in topics.items():
-        partitions = tuple(
-            part("produce", version, "PartitionProduceData", index=number, records=batch)
-            for number, batch in records.items()
-        )
-        known = broker.cluster.image.topics.get(name)
-        naming = {"name": name} if version < 13 else {"topic_id": known.topic_id if known else UUID(int=99)}
-        data.append(part("produce", version, "TopicProduceData", partition_data=partitions, **naming))
-    return tuple(data)
-
-
-async def produce(
-    broker: OneBroker,
-    client: KafkaClient,
-    topics: dict[str, dict[int, bytes | None]],
-    version: int = NEWEST,
-    acks: int = 1,
-    transactional_id: str | None = None,
-    timeout: timedelta = SECOND,
-) -> list[Any]:
-    """Returns the outcome of each partition."""
-    response = await client.call(
-        "produce",
-        version,
-        transactional_id=transactional_id,
-        acks=acks,
-        timeout=timeout,
-        topic_data=topic_data(broker, version, topics),
-    )
-    if version < 13:
-        assert [topic.name for topic in response.responses] == list(topics)
-    return [partition for topic in response.responses for partition in topic.partition_responses]
 
 
 def run(tmp_path: Path, test: Any, **config: Any) -> None:
@@ -69,10 +28,6 @@ def run(tmp_path: Path, test: Any, **config: Any) -> None:
             await test(broker, client)
 
     run_as_a_broker_does(main())
-
-
-def batch(*values: bytes, **fields: Any) -> bytes:
-    return bytes(record_batch(values or (b"value",), timestamps=1_700_000_000_000, **fields))
 
 
 def test_every_version_appends_and_answers_offsets(tmp_path: Path) -> None:

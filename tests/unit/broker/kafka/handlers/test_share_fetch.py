@@ -12,7 +12,9 @@ from uuid import UUID
 
 import pytest
 from harness import access_rights
+from harness.client_quotas import EVERYBODY, limit
 from harness.kafka_client import KafkaClient, part
+from harness.kafka_fetch import partitions_of
 from harness.kafka_listener import Serving, serving, soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from kio.schema.errors import ErrorCode
@@ -22,8 +24,6 @@ from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.cluster.security.acls import Operation, ResourceType
 from klamm.proto.errors import ErrorCode as Refused
 from klamm.proto.identifiers import TopicIdPartition
-from unit.broker.kafka.handlers.test_fetch import partitions_of
-from unit.broker.kafka.test_throttling import EVERYBODY, limit
 
 LONG = timedelta(seconds=60)
 ONE = FetchLimits(1, is_strict=True, max_bytes=1, min_bytes=1, max_wait_ms=60_000)

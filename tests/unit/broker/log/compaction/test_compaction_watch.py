@@ -6,11 +6,10 @@ import asyncio
 from dataclasses import replace
 from unittest.mock import patch
 
-from harness.keyed_logs import COMPACTED, CleanedDisk
+from harness.keyed_logs import COMPACTED, CleanedDisk, fill
 from klamm.broker.monitoring.compaction_watch import DELAY_SECONDS_MAX, CompactionWatch
 from klamm.cluster.problems import Problems
 from klamm.proto.problems_pb2 import ProblemKind
-from unit.broker.log.compaction.test_log_cleaner_mishaps import fill
 
 LONG_S = 2 * DELAY_SECONDS_MAX
 

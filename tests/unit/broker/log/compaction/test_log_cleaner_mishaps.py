@@ -16,6 +16,7 @@ from harness.keyed_logs import (
     TOPIC_ID,
     CleanedDisk,
     append_keyed,
+    fill,
     keyed_batch,
     records,
     run_in_line,
@@ -31,11 +32,6 @@ from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
 
 DAY_MS = 86_400_000
-
-
-def fill(log: PartitionLog, count: int = 40) -> None:
-    for index in range(count):
-        append_keyed(log, (b"key-%d" % (index % 3), b"%d" % index))
 
 
 @pytest.mark.parametrize("skip", range(12))

@@ -13,6 +13,7 @@ from uuid import UUID
 
 import pytest
 from crc32c import crc32c
+from harness.damaged_folder import KEY, base_of, ranges, segments_of, set_aside
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
@@ -23,7 +24,6 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_retention import delete_expired_segments
-from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.scrub import check_small_files, scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
@@ -31,7 +31,6 @@ from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
 
-KEY = TopicIdPartition(UUID("5f1c9a7e-3b42-4d86-9e07-c1a2b3d4e5f6"), 0)
 COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
 CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=100, retention_ms=None)
 CONFIGS = {"t": CONFIG, "c": replace(CONFIG, compacted=True, min_cleanable_dirty_ratio=0.0)}
@@ -335,21 +334,9 @@ def test_a_flush_goes_on_without_files_that_somebody_has_deleted() -> None:
 # -- segments
 
 
-def segments_of(disk: FakeFileSystem, name: str) -> list[str]:
-    return sorted(path for path in disk.files if path.startswith(f"/data/{name}-0/") and path.endswith(".log"))
-
-
-def base_of(path: str) -> int:
-    return int(path[-24:-4])
-
-
 def lose_segment(disk: FakeFileSystem, path: str) -> None:
     for each in [each for each in disk.files if each.startswith(path[:-3])]:
         disk.overwrite(each, None)
-
-
-def ranges(log: PartitionLog) -> list[tuple[int, int]]:
-    return [(each.first_offset, each.end_offset) for each in log.damage.ranges]
 
 
 @pytest.mark.rules("40")
@@ -652,10 +639,6 @@ def test_a_last_batch_that_waits_for_a_repair_keeps_its_offsets_over_a_clean_res
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     log = opened(disk).logs[KEY]
     assert (ranges(log), log.log_end_offset) == ([(9, 10)], 10)
-
-
-def set_aside(disk: FakeFileSystem) -> list[bytes]:
-    return [data for path, data in sorted(disk.contents().items()) if "-stray/" in path and path.endswith(".log")]
 
 
 @pytest.mark.rules("18")

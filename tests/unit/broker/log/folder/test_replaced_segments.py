@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
+from harness.damaged_folder import FIRST, Folder, ends_of, ranges, set_aside
 from harness.keyed_logs import run_in_line
 from klamm.broker.log.digest import LogDigest
 from klamm.broker.log.errors import LogCorruptError
@@ -16,9 +17,6 @@ from klamm.broker.log.repair_piece import Piece
 from klamm.broker.log.scrub import scrub_log
 from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.identifiers import Offset
-
-from .test_damaged_files import ranges, set_aside
-from .test_wrong_segments import FIRST, Folder, ends_of
 
 FOREIGN = FIRST.replace("/t-0/", "/t-1/")
 

@@ -8,13 +8,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import pytest
+from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset
-
-from .test_repairs import COUNT, Replicas, simulated
 
 FOLDER = "/broker-2/t-0"
 FIRST = f"{FOLDER}/{0:020d}.log"

@@ -6,12 +6,12 @@ import logging
 from random import Random
 
 import pytest
+from harness.follower import follower_of, image, response
 from harness.keyed_logs import CleanedDisk
 from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.replication_pb2 import ReplicaFetchResponse
-from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 
 @pytest.mark.rules("11")

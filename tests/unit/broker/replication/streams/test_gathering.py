@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from harness.leader_session import TOPIC_ID, SessionFixture, at
 from klamm.broker.replication.streams.gathering import PAUSE_MS_MAX, WAIT_MS_MAX
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from klamm.proto.records.batch import batches
 from klamm.proto.records.transaction_marker import TransactionMarker
-from unit.broker.replication.streams.test_leader_session import TOPIC_ID, SessionFixture, at
 
 LARGE = 16_000
 

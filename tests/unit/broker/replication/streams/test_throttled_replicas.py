@@ -5,7 +5,9 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from harness.follower import follower_of, image, response
 from harness.keyed_logs import CleanedDisk, append_keyed
+from harness.leader_session import TOPIC_ID, SessionFixture, at
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.replication_quota import ReplicationQuota
 from klamm.broker.replication.streams.follower_session import FollowerSession
@@ -14,8 +16,6 @@ from klamm.cluster.image import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse, ReplicaPosition
-from unit.broker.replication.streams.test_leader_session import TOPIC_ID, SessionFixture, at
-from unit.broker.replication.test_compacted_follower import follower_of, image, response
 
 EPOCH = 6
 
