@@ -1,7 +1,7 @@
 """The index of all special cases for client libraries (`CLIENT_CASES`), and how the broker recognizes a library. Pure.
 
 A special case is behaviour that the protocol does not require, but some library needs. Its code stays where it acts,
-under a comment that names its row. CONTRIBUTING.md says how to add one.
+under a comment that names its row. Its test has that name in the mark `hole`. CONTRIBUTING.md says how to add one.
 
 Clients name their software in ApiVersions (KIP-511).
 """
@@ -52,7 +52,6 @@ class ClientCase(NamedTuple):
     versions: str  # in which it was seen, in the order of the libraries
     file: str
     what: str
-    test: str  # fails without the case
     evidence: Evidence = Evidence.LIBRARY
 
 
@@ -64,7 +63,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/offset_fetch.py",
         what="The connection is closed instead of NOT_COORDINATOR, which it does not retry (its issue 5586).",
-        test="test_librdkafka_gets_its_offsets_although_the_coordinator_has_just_moved",
     ),
     ClientCase(
         name="lost-heartbeat-response",
@@ -72,7 +70,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/consumer_group_heartbeat.py",
         what="It sends no full heartbeat after a time-out. Each response has its assignment; its last epoch counts.",
-        test="test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost",
     ),
     ClientCase(
         name="member-id-before-high-epoch",
@@ -80,7 +77,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/shared/member_ids.py",
         what="A response with an epoch of 2**24 or more has no member id. It would append the epoch's bytes to its id.",
-        test="test_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore",
     ),
     # --- producers ---
     ClientCase(
@@ -89,7 +85,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/replication/client_workarounds.py",
         what="A batch behind a refused one is refused, too. Its ack would count for both.",
-        test="test_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight",
     ),
     ClientCase(
         name="unknown-producer",
@@ -97,7 +92,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/log/producers/producer_state.py",
         what="At a later leader a new producer must begin at sequence 0. An ack would count for lost batches.",
-        test="test_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
     ),
     ClientCase(
         name="early-batch",
@@ -105,7 +99,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/replication/client_workarounds.py",
         what="A later leader refuses a gap once with a retriable error; the usual one stops the producer.",
-        test="test_librdkafka_loses_no_batch_that_the_old_leader_never_answered",
     ),
     ClientCase(
         name="any-sequence-after-a-minute",
@@ -113,7 +106,6 @@ CLIENT_CASES: Final = (
         versions="0.15",
         file="broker/replication/client_workarounds.py",
         what="It keeps its epoch after `unknown-producer`, and could never write again.",
-        test="test_aiokafka_can_write_again_a_minute_after_its_sequence_was_refused",
     ),
     ClientCase(
         name="produce-version-0",
@@ -121,7 +113,6 @@ CLIENT_CASES: Final = (
         versions="2.0.2",
         file="broker/kafka/table.py",
         what="Produce is advertised from version 0 on, or the client does not compress (KAFKA-18659).",
-        test="test_batches_are_compressed",
     ),
     ClientCase(
         name="max-timestamp",
@@ -129,7 +120,6 @@ CLIENT_CASES: Final = (
         versions="0.4, before its pull request 3108",
         file="broker/replication/batches/prepared_batch.py",
         what="The largest timestamp in a batch's header is corrected, as in Kafka.",
-        test="test_a_record_is_found_by_its_time_wherever_it_is_in_its_batch",
         evidence=Evidence.REPLAY,
     ),
     ClientCase(
@@ -138,7 +128,6 @@ CLIENT_CASES: Final = (
         versions="5.0",
         file="broker/transactions/decisions.py",
         what="After a crash it repeats with protocol 1 a commit that it made with protocol 2.",
-        test="test_flinks_sink_can_repeat_a_commit_with_the_older_protocol",
         evidence=Evidence.REPLAY,
     ),
     # --- consumers and groups ---
@@ -148,7 +137,6 @@ CLIENT_CASES: Final = (
         versions="3.0, 0.14",
         file="proto/records/check.py",
         what="Records with attributes above 127 are refused, because these consumers would misread them.",
-        test="test_no_producer_can_write_a_record_that_kafka_python_misreads",
     ),
     ClientCase(
         name="empty-batches",
@@ -156,7 +144,6 @@ CLIENT_CASES: Final = (
         versions="0.4",
         file="broker/log/consumer_read.py",
         what="Consumers do not get the empty batches that compaction leaves; it would ask for them forever.",
-        test="test_an_offset_in_a_segment_that_compaction_left_empty_brings_the_next_records",
         evidence=Evidence.REPLAY,
     ),
     ClientCase(
@@ -165,7 +152,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/groups/classic/rebalance.py",
         what="A join that waits while its group changes type succeeds; an error would reach the application.",
-        test="test_librdkafka_reports_no_error_if_the_group_changes_its_type_during_a_join",
     ),
     ClientCase(
         name="leader-epoch-0",
@@ -173,7 +159,6 @@ CLIENT_CASES: Final = (
         versions="1.41 to 1.42.0, any",
         file="broker/groups/commit_topics.py",
         what='In a commit, leader epoch 0 may mean "unknown"; the next consumer would read everything again.',
-        test="test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later",
         evidence=Evidence.REPLAY,
     ),
     ClientCase(
@@ -182,7 +167,6 @@ CLIENT_CASES: Final = (
         versions="2.15, 2.16",
         file="broker/kafka/handlers/share_group_heartbeat.py",
         what="A share consumer learns its topics before its first partitions, or its close() sometimes hangs.",
-        test="test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions",
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
@@ -191,7 +175,6 @@ CLIENT_CASES: Final = (
         versions="2.15, 2.16",
         file="broker/kafka/handlers/metadata.py",
         what="The other half of `aliases-before-partitions`: asked for an alias, Metadata describes its topic.",
-        test="test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions",
         evidence=Evidence.RESPONSE,
     ),
     # --- brokers that fail ---
@@ -201,7 +184,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/metadata.py",
         what="Metadata waits for the successor of a crashed leader; the client would ask again only a second later.",
-        test="test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed",
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
@@ -210,7 +192,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/find_coordinator.py",
         what="FindCoordinator waits likewise; the client may wait for the old one forever (its issues 5456, 5511).",
-        test="test_librdkafka_is_never_sent_to_a_coordinator_that_has_crashed",
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
@@ -219,7 +200,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/add_offsets_to_txn.py",
         what="If it may be waiting for a former group coordinator, its connection is closed; it then asks again.",
-        test="test_librdkafka_is_disconnected_if_it_is_silent_in_a_transaction_after_a_coordinator_has_left",
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
@@ -228,7 +208,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/metadata.py",
         what="A crashed broker stays in the metadata for a second, or the client often forgets the new leader.",
-        test="test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed",
         evidence=Evidence.RESPONSE,
     ),
     ClientCase(
@@ -237,7 +216,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/metadata.py",
         what="Metadata never lists no broker at all, after which the client may never send another request.",
-        test="test_librdkafka_keeps_a_broker_to_ask_while_all_are_fenced",
         evidence=Evidence.RESPONSE,
     ),
     # --- connections and logins ---
@@ -247,7 +225,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/handlers/shared/client_telemetry.py",
         what="The empty subscription has id 0, or each new client prints a line.",
-        test="test_a_program_logs_nothing_about_telemetry",
     ),
     ClientCase(
         name="tls-alert",
@@ -255,7 +232,6 @@ CLIENT_CASES: Final = (
         versions="4.3",
         file="broker/kafka/wrong_protocol.py",
         what="TLS at a listener without it gets an alert; after a closed connection the client keeps trying.",
-        test="test_java_with_tls_gives_up_at_once_at_a_listener_without",
     ),
     ClientCase(
         name="no-tls-alert",
@@ -263,7 +239,6 @@ CLIENT_CASES: Final = (
         versions="2.16",
         file="broker/kafka/wrong_protocol.py",
         what="It gets no such alert, because it explains a closed connection better.",
-        test="test_librdkafka_with_tls_is_disconnected_without_an_alert",
     ),
     ClientCase(
         name="scram-nonce",
@@ -271,7 +246,6 @@ CLIENT_CASES: Final = (
         versions="before 2.6.1",
         file="broker/security/sasl/scram.py",
         what="Its last SCRAM message repeats its part of the nonce, so only the end is compared, as in Kafka.",
-        test="test_kcat",
     ),
     ClientCase(
         name="refused-token",
@@ -279,7 +253,6 @@ CLIENT_CASES: Final = (
         versions="2.2.4",
         file="broker/kafka/sasl_login.py",
         what="A refused OAUTHBEARER token gets an error code at once; the client does not read RFC 7628's message.",
-        test="test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one",
         evidence=Evidence.REPLAY,
     ),
     ClientCase(
@@ -288,6 +261,5 @@ CLIENT_CASES: Final = (
         versions="3.0",
         file="broker/kafka/connection.py",
         what="After a failed login the connection stays open for a moment, or the client loses the reason.",
-        test="test_kafka_python_logs_the_reason_of_every_failed_login",
     ),
 )

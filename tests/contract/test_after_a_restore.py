@@ -309,6 +309,7 @@ def test_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_round_lacke
         assert not skipping
 
 
+@pytest.mark.hole("member-id-before-high-epoch")
 @pytest.mark.rules("51")
 def test_a_share_consumer_of_librdkafka_works_with_the_epochs_after_a_restore() -> None:
     with LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS) as cluster:

@@ -84,6 +84,7 @@ class IdempotentProducer:
         assert stored == [(0, 0), (0, 1)]
 
 
+@pytest.mark.hole("overtaking-batch")
 @pytest.mark.rules("17")
 def test_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
@@ -103,6 +104,7 @@ def test_librdkafka_loses_no_batch_that_was_refused_while_the_next_was_in_flight
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("unknown-producer", "early-batch")
 @pytest.mark.rules("17")
 def test_librdkafka_loses_no_batch_that_the_old_leader_never_answered(tmp_path: Path) -> None:
     """It usually waits for the old leader, but not always. So here the gate takes its second batch to the new one."""
@@ -125,6 +127,7 @@ def test_librdkafka_loses_no_batch_that_the_old_leader_never_answered(tmp_path: 
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("any-sequence-after-a-minute")
 def test_aiokafka_can_write_again_a_minute_after_its_sequence_was_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,6 +149,7 @@ def test_aiokafka_can_write_again_a_minute_after_its_sequence_was_refused(
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("record-attributes")
 def test_no_producer_can_write_a_record_that_kafka_python_misreads(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         await stage.broker.create_topic("t")
@@ -185,6 +189,7 @@ async def crash_broker_2_during(stage: Stage, asking: asyncio.Future[Any], monke
     lost_leaders.look_again()
 
 
+@pytest.mark.hole("wait-for-new-leader", "crashed-broker-listed")
 def test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,6 +204,7 @@ def test_librdkafka_gets_the_new_leader_while_the_crashed_one_is_still_listed(
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("wait-for-new-coordinator")
 def test_librdkafka_is_never_sent_to_a_coordinator_that_has_crashed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -223,6 +229,7 @@ def test_librdkafka_is_never_sent_to_a_coordinator_that_has_crashed(
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("wake-stalled-producer")
 def test_librdkafka_is_disconnected_if_it_is_silent_in_a_transaction_after_a_coordinator_has_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -256,6 +263,7 @@ def test_librdkafka_is_disconnected_if_it_is_silent_in_a_transaction_after_a_coo
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("all-brokers-fenced")
 def test_librdkafka_keeps_a_broker_to_ask_while_all_are_fenced(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         await stage.broker.create_topic("t")
@@ -268,6 +276,7 @@ def test_librdkafka_keeps_a_broker_to_ask_while_all_are_fenced(tmp_path: Path) -
 # --- connections and logins ---
 
 
+@pytest.mark.hole("no-tls-alert")
 def test_librdkafka_with_tls_is_disconnected_without_an_alert(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         errors: list[KafkaError] = []
@@ -282,6 +291,7 @@ def test_librdkafka_with_tls_is_disconnected_without_an_alert(tmp_path: Path) ->
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("close-delay")
 def test_kafka_python_logs_the_reason_of_every_failed_login(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -328,6 +338,7 @@ def test_kafka_python_logs_the_reason_of_every_failed_login(
 # --- groups ---
 
 
+@pytest.mark.hole("offset-fetch-reconnect")
 def test_librdkafka_gets_its_offsets_although_the_coordinator_has_just_moved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,6 +363,7 @@ def test_librdkafka_gets_its_offsets_although_the_coordinator_has_just_moved(
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("join-of-replaced-group")
 def test_librdkafka_reports_no_error_if_the_group_changes_its_type_during_a_join(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         groups = stage.broker.groups
@@ -383,6 +395,7 @@ def test_librdkafka_reports_no_error_if_the_group_changes_its_type_during_a_join
 # --- libraries that do not run here: their requests are replayed ---
 
 
+@pytest.mark.hole("lost-heartbeat-response")
 def test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -420,6 +433,7 @@ def test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("leader-epoch-0")
 def test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_later(tmp_path: Path) -> None:
     async def scenario(stage: Stage) -> None:
         await stage.broker.create_topic("t")
@@ -439,6 +453,7 @@ def test_a_commit_of_sarama_with_leader_epoch_0_counts_in_a_topic_that_began_lat
     run(tmp_path, scenario)
 
 
+@pytest.mark.hole("repeated-commit")
 def test_flinks_sink_can_repeat_a_commit_with_the_older_protocol(tmp_path: Path) -> None:
     """After a crash it restores the producer id and epoch in a new client, which knows only the older protocol."""
 

@@ -57,6 +57,7 @@ def admin(servers: str) -> Iterator[AdminClient]:
     yield AdminClient({"bootstrap.servers": servers})
 
 
+@pytest.mark.hole("telemetry-subscription-id")
 def test_a_program_logs_nothing_about_telemetry(servers: str, caplog: pytest.LogCaptureFixture) -> None:
     """Where an empty subscription has an id, librdkafka prints a line for each client that begins."""
     caplog.set_level(logging.DEBUG)

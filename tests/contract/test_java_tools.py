@@ -199,6 +199,7 @@ def test_tools_report_what_a_cluster_lacks_and_which_release_it_is_like(tools: K
         assert error in done.stdout + done.stderr
 
 
+@pytest.mark.hole("tls-alert")
 def test_java_with_tls_gives_up_at_once_at_a_listener_without(
     tools: KafkaTools, one_broker: LocalCluster, tmp_path: Path
 ) -> None:

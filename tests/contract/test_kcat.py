@@ -44,6 +44,7 @@ def test_produce_and_consume(three_servers: str, name: str, codec: str) -> None:
     assert shown.splitlines() == lines
 
 
+@pytest.mark.hole("produce-version-0")
 @pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd"])
 def test_batches_are_compressed(servers: str, name: str, codec: str) -> None:
     """Older librdkafka sends them uncompressed, silently, if Produce is not served from version 0 on."""

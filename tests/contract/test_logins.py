@@ -238,6 +238,7 @@ def test_tokens_of_an_identity_provider(broker: SecureBroker, name: str) -> None
     consumer.close()
 
 
+@pytest.mark.hole("scram-nonce")
 def test_kcat(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     """That of Debian 12 has librdkafka 2.0.2, which does SCRAM in its own way."""
     if shutil.which("kcat") is None:

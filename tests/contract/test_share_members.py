@@ -89,6 +89,7 @@ def test_an_evicted_member_joins_again_and_a_healthy_one_outlasts_moved_time(
         assert was_removed()
 
 
+@pytest.mark.hole("aliases-before-partitions", "topic-of-alias")
 def test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions(
     klamm: Kit, admin: Admin, name: str, capfd: pytest.CaptureFixture[str]
 ) -> None:

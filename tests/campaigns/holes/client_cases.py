@@ -42,4 +42,4 @@ SWITCHES: Final = {
 }
 """By the name of the case: a text in its file, and what replaces it."""
 
-CLIENT_HOLES: Final = {case.name: Hole(case.test, case.file, *SWITCHES[case.name]) for case in CLIENT_CASES}
+CLIENT_HOLES: Final = tuple(Hole(case.name, case.file, *SWITCHES[case.name]) for case in CLIENT_CASES)

@@ -8,8 +8,10 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+from harness.marked_tests import marked_tests
 from klamm.broker.kafka.client_library import CLIENT_CASES, ClientCase, Evidence
 
+from campaigns.holes.catalog import Hole
 from campaigns.holes.client_cases import CLIENT_HOLES, SWITCHES
 
 ROOT = Path(__file__).parents[3]
@@ -50,14 +52,13 @@ def test_no_file_of_the_broker_cares_for_a_library_without_a_row() -> None:
 
 @pytest.mark.parametrize("case", CLIENT_CASES, ids=lambda case: case.name)
 def test_its_test_exists_and_is_a_contract_test_if_the_library_runs(case: ClientCase) -> None:
-    (file,) = (file for file, source in sources("tests").items() if f"def {case.test}(" in source)
-    assert case.evidence is Evidence.REPLAY or file.startswith("tests/contract/")
+    (test,) = marked_tests("hole")[case.name]
+    assert case.evidence is Evidence.REPLAY or test.startswith("tests/contract/")
 
 
-@pytest.mark.parametrize("name", CLIENT_HOLES)
-def test_its_switch_changes_the_marked_place_and_leaves_valid_python(name: str) -> None:
-    hole = CLIENT_HOLES[name]
+@pytest.mark.parametrize("hole", CLIENT_HOLES, ids=lambda hole: hole.name)
+def test_its_switch_changes_the_marked_place_and_leaves_valid_python(hole: Hole) -> None:
     source = (ROOT / hole.file).read_text()
     before, _ = source.split(hole.closed)
-    assert name in MARKER.findall("\n".join(before.splitlines()[-3:]))
+    assert hole.name in MARKER.findall("\n".join(before.splitlines()[-3:]))
     ast.parse(source.replace(hole.closed, hole.opened))

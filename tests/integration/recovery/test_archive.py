@@ -336,6 +336,7 @@ def test_a_backup_does_not_wait_for_records_that_cannot_come(
     assert sorted(copied.skipped) == [f"orders-{number}: its leader has sent nothing for 0 s" for number in (0, 1)]
 
 
+@pytest.mark.hole("19-restored-permissions")
 def test_a_restore_brings_back_no_rights_unasked(tmp_path: Path) -> None:
     with new_cluster() as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         servers = cluster.bootstrap_servers

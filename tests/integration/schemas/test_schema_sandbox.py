@@ -133,6 +133,7 @@ def test_a_busy_machine_makes_no_schema_invalid(sandbox: BlockingSandbox, monkey
         sandbox.render(faulty("nap"), "")
 
 
+@pytest.mark.hole("37-worker-environment")
 def test_a_worker_does_not_get_the_passwords_in_the_environment(
     sandbox: BlockingSandbox, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,6 +34,7 @@ def test_an_outsider_at_the_port_for_clients_cannot_follow_a_leader_or_end_trans
         assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
+@pytest.mark.hole("2-outsider-at-controller")
 def test_an_outsider_reaches_no_controller(cluster: LocalCluster) -> None:
     spec = cluster.layout.node("controller-1")
     with pytest.raises(ConnectionRefusedError):

@@ -243,6 +243,7 @@ def test_the_certificate_of_a_server_has_no_rights_of_a_node(
         assert response.code() is (code or grpc.StatusCode.OK), response.details()
 
 
+@pytest.mark.hole("1-client-as-follower")
 def test_a_client_cannot_follow_a_leader(nodes: Nodes) -> None:
     """Neither at the port for clients, nor at that for nodes with a certificate of the same authority."""
     trusted = (nodes.folder / "1-ca.pem").read_bytes()

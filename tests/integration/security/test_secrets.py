@@ -146,6 +146,7 @@ def accepts_tokens_from(image: MetadataImage, cluster: LocalCluster) -> bool:
     return True
 
 
+@pytest.mark.hole("49-secret-in-bucket")
 def test_the_bucket_has_no_secret(cluster: LocalCluster) -> None:
     assert_has_no_secret(contents(bucket_of(cluster).rglob("*")), cluster)
     stored = image_of(newest_round(cluster))
@@ -246,6 +247,7 @@ def test_a_restore_is_secure_and_asks_for_the_secrets_instead_of_copying_them(
     assert_has_no_secret(said.encode() + contents(layout.controllers[0].data_folder.rglob("*")), cluster)
 
 
+@pytest.mark.hole("50-open-restore")
 def test_a_cluster_with_acls_is_restored_into_open_nodes_only_on_request(cluster: LocalCluster, tmp_path: Path) -> None:
     url = bucket_with_secrets(cluster, tmp_path)
     klamm("restore", url, "--folder=copy", "--brokers=1", "--no-secure", folder=tmp_path)

@@ -343,6 +343,7 @@ def test_a_folder_in_another_place_is_refused(lake: Lake, tmp_path: Path, action
         lake.open()
 
 
+@pytest.mark.hole("51-table-folders")
 def test_other_accounts_cannot_enter_the_folders_of_a_sink(lake: Lake) -> None:
     FolderCatalog(lake.folder).create_table("default.orders", pa.schema({"n": pa.int64()}))
     for folder in (lake.folder, lake.folder / "orders"):

@@ -215,6 +215,7 @@ def test_a_stopping_worker_gives_back_what_it_has_not_begun(klamm: Kit, broker: 
     queue.wait_drained()
 
 
+@pytest.mark.hole("55-other-queue")
 def test_strict_queues_reject_what_leads_to_another_queue(klamm: Kit) -> None:
     broker = KlammBroker(strict_queues=True)
     queue = klamm.queue("default")

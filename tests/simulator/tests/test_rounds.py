@@ -395,6 +395,7 @@ def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id
     run(scenario, brokers=3, retention_ms=0)
 
 
+@pytest.mark.hole("53-open-transaction")
 @pytest.mark.parametrize("fits_a_tail", [True, False])
 def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)

@@ -504,6 +504,7 @@ def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(d
     with_topic(scenario, brokers=1)
 
 
+@pytest.mark.hole("54-download-quota")
 @pytest.mark.work_for_users("Downloading from the bucket")
 @pytest.mark.parametrize("kind", ["look-up", "fetch", "queue"])
 def test_downloads_keep_to_the_quota_of_their_client(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:

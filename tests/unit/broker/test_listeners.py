@@ -130,6 +130,7 @@ SASL = "listener.security.protocol.map=KAFKA:SASL_PLAINTEXT\n"
 TLS = "listener.security.protocol.map=KAFKA:SSL\nssl.keystore.location=/k.pem\n"
 
 
+@pytest.mark.hole("CVE-2023-25194", "CVE-2025-27817")
 @pytest.mark.parametrize(
     ("lines", "words"),
     [
@@ -234,6 +235,7 @@ def test_plain_without_tls_has_no_warning_if_the_file_asks_for_it() -> None:
     assert sasl is not None and sasl.mechanisms == ("PLAIN",) and not config(lines).remarks
 
 
+@pytest.mark.hole("24-token-without-tls")
 def test_logins_over_grpc_without_tls_are_refused_unless_the_file_allows_them() -> None:
     lines = "listener.security.protocol.map=GRPC:SASL_PLAINTEXT\nnode.socket.dir=/s\n"
     with pytest.raises(KafkaConfigurationError, match="yields a token that is sent as it is"):
@@ -247,6 +249,7 @@ TOKENS = (
 )
 
 
+@pytest.mark.hole("18-foreign-token")
 @pytest.mark.parametrize(
     ("given", "missing"),
     [
@@ -328,6 +331,7 @@ def test_a_claim_goes_unchecked_only_on_request_and_with_a_warning(prefix: str) 
     assert not config(f"{lines}sasl.oauthbearer.expected.audience=kafka\n").remarks[len(config(TLS).remarks) :]
 
 
+@pytest.mark.hole("CVE-2024-31141")
 def test_a_placeholder_is_a_text_like_any_other() -> None:
     """CVE-2024-31141: placeholders in settings read files and variables of the server. Klamm fills in none."""
     found = config(TLS + "ssl.key.password=${env:PATH}\n")
@@ -350,6 +354,7 @@ def test_a_private_key_in_a_setting_that_others_can_read_is_refused_without_show
     assert "MIIEvQ" not in str(refused.value)
 
 
+@pytest.mark.hole("CVE-2019-12399")
 def test_secrets_are_shown_to_nobody() -> None:
     found = config(TLS + "ssl.key.password=hidden\n")
     assert "hidden" not in repr(found)

@@ -80,6 +80,7 @@ def team(monkeypatch: pytest.MonkeyPatch) -> Visitors:
 ANN = {"user": "ann", "password": "right"}
 
 
+@pytest.mark.hole("22-cookie-path")
 def test_the_cookie_goes_to_no_address_that_others_know(team: Visitors) -> None:
     async def main() -> None:
         async with browser(team) as client, browser(team) as stranger:
@@ -108,6 +109,7 @@ def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: di
     assert ("Secure" in response.headers["set-cookie"].split("; ")) == bool(header)
 
 
+@pytest.mark.hole("38-cross-site-login")
 @pytest.mark.parametrize(
     ("headers", "status"),
     [
@@ -124,6 +126,7 @@ def test_another_site_cannot_log_a_browser_in(team: Visitors, headers: dict[str,
     assert (response.status_code, "set-cookie" in response.headers) == (status, status == 303)
 
 
+@pytest.mark.hole("23-unlimited-guesses")
 def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.LogCaptureFixture) -> None:
     async def status(address: str, user: str, password: str = "wrong") -> int:
         async with browser(team, follow_redirects=False, address=address) as client:
@@ -165,6 +168,7 @@ def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypa
     asyncio.run(main())
 
 
+@pytest.mark.hole("23-live-views")
 def test_logging_out_takes_the_form_token_and_ends_live_views(team: Visitors) -> None:
     async def main() -> None:
         async with browser(team) as client:

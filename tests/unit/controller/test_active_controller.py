@@ -441,6 +441,7 @@ def test_a_controller_that_is_not_active_refuses_nobody_by_rules_that_it_may_not
     run(test, lambda: OneController(authorization=Authorization(enabled=True)))
 
 
+@pytest.mark.hole("10-repeated-request-id")
 def test_an_answer_belongs_to_the_client_and_the_command_that_got_it() -> None:
     """Clients choose the ids of their requests, so another one may guess or repeat them."""
 

@@ -65,6 +65,7 @@ def lines(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     return caplog
 
 
+@pytest.mark.hole("21-no-audit-trail")
 def test_every_change_leaves_a_line_that_says_who_made_it(lines: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         node = OneController()

@@ -46,6 +46,7 @@ def test_settings_follow_with_their_authors() -> None:
         assert queue.ours == queue.theirs
 
 
+@pytest.mark.hole("52-unknown-author")
 @pytest.mark.work_for_users("Copying a queue's settings")
 def test_copies_of_jobs_need_consent_for_each_topic_of_an_unknown_author() -> None:
     queue = Queue({DEAD_LETTER_TOPIC: "dlq.ann", COPY_RECORD: "true"})

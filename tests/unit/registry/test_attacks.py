@@ -85,6 +85,7 @@ def test_an_alias_cannot_lead_the_delete_of_an_admin_to_a_subject_of_others(admi
         assert mallory("PUT /config/mine-value", alias="mine-key") == {"alias": "mine-key"}
 
 
+@pytest.mark.hole("33-subject-of-topic")
 @pytest.mark.parametrize(
     ("subject", "of_owner", "of_stranger"),
     [
@@ -110,6 +111,7 @@ def test_a_subject_with_the_name_of_a_topic_follows_that_topic(
     assert (statuses(User("owner", "payments")), statuses(MALLORY)) == (of_owner, of_stranger)
 
 
+@pytest.mark.hole("34-new-context")
 def test_a_producer_cannot_create_a_context(admin: RegistryApi) -> None:
     admin.register(":.used:other", MONEY)
     admin("PUT /config/:.configured:", compatibility="FULL")
@@ -121,6 +123,7 @@ def test_a_producer_cannot_create_a_context(admin: RegistryApi) -> None:
             mallory.register(subject, MONEY)
 
 
+@pytest.mark.hole("35-hidden-fields")
 def test_a_verdict_names_no_field_of_a_reference_that_the_client_may_not_read(admin: RegistryApi) -> None:
     admin.register("secret-value", MONEY)
     admin.register("mine-value", record("Price", amount="Money"), references=to("secret-value"))

@@ -50,6 +50,7 @@ def trail(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [each.getMessage() for each in caplog.records if each.name == audit_trail.logger.name]
 
 
+@pytest.mark.hole("36-unlogged-change")
 def test_every_change_of_the_registry_leaves_a_line(admin: RegistryApi, caplog: pytest.LogCaptureFixture) -> None:
     routes = {
         f"{method} {path.format(subject='a', version=1, context='x')}"
@@ -79,6 +80,7 @@ def test_a_change_that_may_have_been_stored_leaves_a_line(
     assert line.endswith("what=soft_delete_subject subject='a' outcome='unknown'")
 
 
+@pytest.mark.hole("36-unlogged-refusal")
 def test_refusals_leave_a_line_and_shorter_lists_do_not(admin: RegistryApi, caplog: pytest.LogCaptureFixture) -> None:
     schema_id, _ = admin.register("orders-value", SCHEMA)
     caplog.clear()

@@ -95,6 +95,7 @@ def fill(api: RegistryApi) -> int:
     raise AssertionError("the share has no end")
 
 
+@pytest.mark.hole("34-full-registry")
 def test_one_user_can_fill_only_a_share_of_the_registry() -> None:
     with RegistryApi(access=MALLORY, bytes_max=40_000) as mallory:
         assert fill(mallory) == 6

@@ -92,6 +92,7 @@ def test_guesses_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None:
     assert "guess-" not in caplog.text
 
 
+@pytest.mark.hole("32-first-login")
 def test_guesses_from_elsewhere_only_delay_a_first_login() -> None:
     cluster = Cluster()
     for number in range(9, 14):
@@ -102,6 +103,7 @@ def test_guesses_from_elsewhere_only_delay_a_first_login() -> None:
     assert (cluster.statuses("right", host="127.0.0.21", user="bob"), cluster.waited_s) == ([200], 0)
 
 
+@pytest.mark.hole("32-known-password")
 def test_a_password_that_has_worked_stays_good_beside_a_guesser() -> None:
     cluster = Cluster()
     assert cluster.statuses("right") == [200]
@@ -140,6 +142,7 @@ def test_a_header_that_is_no_login_is_refused_without_asking_the_cluster(header:
     assert cluster.checks == 0
 
 
+@pytest.mark.hole("38-registry-in-browser")
 @pytest.mark.parametrize(
     ("method", "headers", "status"),
     [

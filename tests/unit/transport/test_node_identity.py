@@ -102,6 +102,7 @@ def messages(broker_id: int) -> list[tuple[str, Any]]:
     ]
 
 
+@pytest.mark.hole("2-false-broker")
 def test_a_broker_speaks_in_its_own_name_only() -> None:
     for method, message in messages(3):
         assert refusal(method, message, BROKER_3) is None
@@ -129,6 +130,7 @@ def test_brokers_pass_on_the_commands_of_users_and_none_of_controllers() -> None
     assert refusal("Controller/Submit", Command(), BROKER_3) == "no node may ask for this"
 
 
+@pytest.mark.hole("3-false-voter")
 def test_controllers_vote_in_their_own_name_only() -> None:
     vote = raft_pb2.RaftMessage(sender_id=1)
     assert refusal("Raft/Exchange", vote, "klamm://orders/controller/1") is None

@@ -157,6 +157,7 @@ def test_without_stores_no_two_processes_have_a_key_or_an_authority_in_common() 
     assert one.certificates.current.trust_store is None
 
 
+@pytest.mark.hole("31-false-server")
 def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
     own, caller, false = (network("SASL_PLAINTEXT", login("one", password)) for password in ("1", "1", "guess"))
     protection = caller.protections[NodeRole.CONTROLLER]

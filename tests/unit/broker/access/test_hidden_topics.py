@@ -125,6 +125,7 @@ def authorizations(is_super_user: bool) -> Authorization:
     return Authorization(True, frozenset({ANONYMOUS} if is_super_user else ()))
 
 
+@pytest.mark.hole("8-hidden-topic-kafka")
 @pytest.mark.slow
 @pytest.mark.parametrize("name", KAFKA_APIS)
 def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
@@ -165,6 +166,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
         assert _run(main(_new(tmp_path / "with"), True))
 
 
+@pytest.mark.hole("8-hidden-topic-grpc")
 @pytest.mark.slow
 @pytest.mark.parametrize("name", GRPC_CALLS)
 def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:

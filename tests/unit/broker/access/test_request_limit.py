@@ -70,6 +70,7 @@ async def is_answered(served: Serving, name: str, version: int) -> bool:
         return True
 
 
+@pytest.mark.hole("15-kafka-entries")
 @pytest.mark.slow
 def test_a_kafka_request_has_no_more_entries_than_rights_explain(tmp_path: Path) -> None:
     assert {api.name for api in APIS.values() if api.by_hand} <= {name for name, _ in BODIES}
@@ -128,6 +129,7 @@ def with_entries(message: Any, count: int) -> Any:
     raise AssertionError(f"{message.DESCRIPTOR.name} has no list")
 
 
+@pytest.mark.hole("15-grpc-entries")
 @pytest.mark.slow
 def test_no_grpc_request_has_more_entries_than_rights_explain(tmp_path: Path) -> None:
     methods = [each for each in broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods if has_lists(each.input_type)]

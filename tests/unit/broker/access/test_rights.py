@@ -79,6 +79,7 @@ def test_a_fetch_that_waits_brings_nothing_if_the_right_is_gone_when_records_com
     run(tmp_path, test)
 
 
+@pytest.mark.hole("12-stale-permission")
 @pytest.mark.rules("29")
 def test_a_fetch_session_asks_again_at_each_fetch(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
@@ -107,6 +108,7 @@ def test_a_refused_topic_keeps_its_place_and_does_not_hold_up_the_others(tmp_pat
     run(tmp_path, test)
 
 
+@pytest.mark.hole("CVE-2018-17196")
 def test_no_flag_leads_around_the_right_to_a_transactional_id(tmp_path: Path) -> None:
     """CVE-2018-17196: a request could say that it has no transaction, and carry the batches of one."""
 
@@ -126,6 +128,7 @@ def test_no_flag_leads_around_the_right_to_a_transactional_id(tmp_path: Path) ->
     run(tmp_path, test)
 
 
+@pytest.mark.hole("CVE-2024-27309")
 def test_without_one_of_its_acls_a_resource_still_has_the_others(tmp_path: Path) -> None:
     """CVE-2024-27309: after one of them was removed, the others were overlooked."""
 
@@ -141,6 +144,7 @@ def test_without_one_of_its_acls_a_resource_still_has_the_others(tmp_path: Path)
     run(tmp_path, test)
 
 
+@pytest.mark.hole("9-client-id")
 def test_a_client_id_proves_nothing(tmp_path: Path) -> None:
     """Kafka's tools may write to internal topics. Anybody can give himself their client id."""
 

@@ -64,6 +64,7 @@ def error_of(kind: int, name: str, changes: dict[str, str | None], *rights: Any,
     return outcome.error_code
 
 
+@pytest.mark.hole("39-login-settings")
 @pytest.mark.parametrize("value", ["x", None])
 @pytest.mark.parametrize(
     "key",
@@ -83,6 +84,7 @@ def test_settings_that_decide_who_logs_in_need_alter(key: str, value: str | None
     assert not error_of(CONFIG_RESOURCE_BROKER, "1", changes, ALTER)
 
 
+@pytest.mark.hole("39-replaced-settings")
 def test_replacing_all_settings_needs_alter_if_that_removes_logins() -> None:
     limit: dict[str, str | None] = {"max.connections": "9"}
     assert error_of(CONFIG_RESOURCE_BROKER, "1", limit, replace=True) == REFUSED
@@ -91,6 +93,7 @@ def test_replacing_all_settings_needs_alter_if_that_removes_logins() -> None:
     assert not error_of(CONFIG_RESOURCE_BROKER, "2", limit, replace=True)
 
 
+@pytest.mark.hole("40-audit-level")
 @pytest.mark.parametrize("level", ["OFF", None])
 def test_the_level_of_the_audit_trail_needs_alter(level: str | None) -> None:
     changes = {"klamm.cluster.security.audit_trail": level}

@@ -52,6 +52,7 @@ def test_an_impossible_length_ends_it_and_allocates_nothing(size: int) -> None:
     assert feed(frames, framed(b"more")) == []
 
 
+@pytest.mark.hole("CVE-2022-34917")
 def test_memory_grows_with_what_came_not_with_what_was_claimed() -> None:
     frames = reader(bytes_max=100 << 20)
     feed(frames, struct.pack(">i", 100 << 20) + b"x")

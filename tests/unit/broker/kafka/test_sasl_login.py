@@ -202,6 +202,7 @@ def test_a_failure_tells_neither_the_user_nor_the_cause(user: str, password: str
     assert not requests.principals
 
 
+@pytest.mark.hole("refused-token")
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one(version: int) -> None:
     """RFC 7628 has the client confirm the failure first. kafkajs 2.2.4 sends its next request instead."""
@@ -270,6 +271,7 @@ def test_a_login_request_out_of_turn_is_answered_and_ends_the_connection(name: s
     run(test)
 
 
+@pytest.mark.hole("4-large-request")
 def test_a_large_request_is_refused_until_the_login_is_done(requests: Requests) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
@@ -374,6 +376,7 @@ def test_the_time_for_a_login_begins_when_the_broker_reads(monkeypatch: pytest.M
     run(test, login_seconds_max=1.0, connection_rate_max=1)
 
 
+@pytest.mark.hole("4-memory-before-login")
 @pytest.mark.buffers("kafka_logins")
 def test_when_memory_before_the_login_is_short_the_largest_holders_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
@@ -557,6 +560,7 @@ def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_req
 # --- what a login is worth ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.hole("7-old-identity")
 @pytest.mark.slow
 def test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives(requests: Requests) -> None:
     async def test(served: Serving) -> None:
@@ -601,6 +605,7 @@ def test_an_expired_login_ends_with_the_next_request(requests: Requests) -> None
 PRODUCE = b"\0\0\0\x08\0\0\0\1\xff\xff"
 
 
+@pytest.mark.hole("7-produce-without-login")
 @pytest.mark.parametrize("state", ["missing", "pending", "renewed", "expired"])
 def test_a_produce_that_is_left_behind_needs_a_login(state: str, requests: Requests) -> None:
     """A connection that ends carries out the produces it has sent, which `acks=0` relies on. Only after a login."""

@@ -344,6 +344,7 @@ def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch
     run(tmp_path, ListenerSecurity(), test)
 
 
+@pytest.mark.hole("5-unlimited-calls")
 @pytest.mark.buffers("grpc_calls")
 def test_a_user_has_only_so_many_calls_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each takes memory, even if the user has no right to anything."""

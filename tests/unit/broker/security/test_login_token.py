@@ -90,6 +90,7 @@ def tokens_of(cluster_id: str, metadata_version: int = METADATA_VERSION) -> Logi
     return LoginTokens(lambda: image, has_provider=True)
 
 
+@pytest.mark.hole("49-token-of-other-cluster")
 def test_a_token_is_refused_by_another_cluster_with_the_same_secret() -> None:
     token = tokens_of("a" * 22).issue("ann", 1000, of_provider=True)
     assert tokens_of("a" * 22).check(token, 999).user == "ann"
@@ -104,6 +105,7 @@ def test_tokens_are_signed_as_by_the_first_release_until_the_upgrade_is_finalize
     assert tokens_of("a" * 22, FIRST_METADATA_VERSION).issue("ann", 1000, of_provider=True) == token
 
 
+@pytest.mark.hole("49-token-lifetime")
 def test_a_token_that_lasts_longer_than_a_login_is_refused() -> None:
     tokens = tokens_of("a" * 22)
     assert tokens.check(tokens.issue("ann", 70 * 60_000, of_provider=True), 0).user == "ann"

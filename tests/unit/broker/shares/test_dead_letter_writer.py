@@ -197,6 +197,7 @@ async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(leader: Sha
     assert (await until(leader, lambda it: not it.lag, "dlq.t")).end_offset == 1
 
 
+@pytest.mark.hole("41-unreadable-source")
 @pytest.mark.work_for_users("Writing a dead letter")
 @with_share_leader()
 async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(leader: ShareLeader) -> None:
@@ -216,6 +217,7 @@ async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(l
     assert seen == [(b"", b"", False, True)] * 3 + [(b"key", b"value", True, False)]
 
 
+@pytest.mark.hole("42-dead-letter-topic")
 @with_share_leader()
 async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it(
     leader: ShareLeader,

@@ -156,6 +156,7 @@ async def test_jobs_stay_and_the_reason_is_shown_while_the_ladder_takes_none(lea
         await come_back(ladder, 4)
 
 
+@pytest.mark.hole("46-release-with-delay")
 @with_share_leader()
 async def test_a_group_uses_the_ladder_only_if_a_writer_of_the_topic_has_set_it_up(leader: ShareLeader) -> None:
     async def is_copied() -> bool:

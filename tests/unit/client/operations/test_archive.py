@@ -88,6 +88,7 @@ def test_a_backup_of_another_format_is_refused(tmp_path: Path) -> None:
 ORDERS = ArchivedTopic("orders", "id", 1, 1, {}, "orders")
 
 
+@pytest.mark.hole("20-manifest-name")
 @pytest.mark.parametrize(
     "change",
     [
@@ -106,6 +107,7 @@ def link(path: Path, target: Path) -> None:
     path.symlink_to(target)
 
 
+@pytest.mark.hole("20-backup-link")
 @pytest.mark.parametrize("name", [CREDENTIALS, "topics", "topics/orders", "topics/orders/0", "topics/orders/0/0.log"])
 def test_a_backup_with_a_link_is_refused(tmp_path: Path, name: str) -> None:
     archive = Archive(tmp_path / "backup")

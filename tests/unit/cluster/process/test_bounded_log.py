@@ -8,6 +8,7 @@ import pytest
 from klamm.cluster.process.bounded_log import INTERVAL_SECONDS, LINES_MAX, TRACEBACKS_MAX, BoundedLog, BoundedRecords
 
 
+@pytest.mark.hole("14-log-flood")
 def test_the_lines_of_an_interval_are_bounded_and_the_rest_is_counted(caplog: pytest.LogCaptureFixture) -> None:
     now = 0.0
     log = BoundedLog(logging.getLogger("test"), lambda: now)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
 from klamm.cluster.process.file_system import RealFileSystem, write_file_atomically
 
 
+@pytest.mark.hole("13-file-mode")
 def test_files_and_folders_belong_to_the_user_of_the_node(tmp_path: Path) -> None:
     file_system, folder = RealFileSystem(), tmp_path / "data"
     before = os.umask(0)

@@ -66,6 +66,7 @@ def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
         assert subprocess.run(command, stdout=full, check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.hole("30-quiet-audit-trail")
 @pytest.mark.slow
 def test_a_quiet_log_still_has_the_audit_trail() -> None:
     """Many containers ask for the level WARN."""

@@ -187,6 +187,7 @@ def test_entries_may_have_an_address_in_any_form(written: str) -> None:
     assert rules.entries == (permission,), "shown, and removed, as it was written"
 
 
+@pytest.mark.hole("26-denied-network")
 @pytest.mark.parametrize(
     ("network", "host", "is_inside"),
     [

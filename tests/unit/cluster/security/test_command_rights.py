@@ -89,6 +89,7 @@ def commands(image: MetadataImage) -> list[tuple[dict[str, Any], Operation, Erro
     ]
 
 
+@pytest.mark.hole("11-unchecked-command")
 @pytest.mark.parametrize("number", range(19))
 def test_a_client_needs_the_right_that_the_command_asks_for(number: int) -> None:
     fields, operation, error = commands(image_with(None, ResourceType.TOPIC, ""))[number]
@@ -119,6 +120,7 @@ def test_whoever_names_a_dead_letter_topic_needs_write_on_it(value: str, error: 
     assert error_of(command, image, ON) is error
 
 
+@pytest.mark.hole("45-internal-topics")
 @pytest.mark.parametrize("resource", [RESOURCES[CLUSTER], (ResourceType.TOPIC, "*")])
 def test_the_right_to_create_topics_does_not_cover_those_of_coordinators(resource: tuple[ResourceType, str]) -> None:
     image = image_with(Operation.CREATE, *resource)
@@ -165,6 +167,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         assert error_of(command, image, ON) is CLUSTER
 
 
+@pytest.mark.hole("52-named-author")
 @pytest.mark.work_for_users("Copying a queue's settings")
 def test_only_an_administrator_may_name_the_author_of_a_setting() -> None:
     image = image_with(Operation.ALTER_CONFIGS, ResourceType.GROUP, "shop")

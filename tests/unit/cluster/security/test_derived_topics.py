@@ -51,6 +51,7 @@ class Cluster:
         }
 
 
+@pytest.mark.hole("48-derived-topics")
 @pytest.mark.work_for_users("Delivering a delayed record")
 @pytest.mark.parametrize("name", ["pay.delayed", "pay.ladder"])
 @pytest.mark.parametrize(("key", "value"), [(BINDING, "id"), (COPY_OF, "primary" + FOR_DELAYS)])

@@ -40,6 +40,7 @@ def test_a_backslash_continues_a_value() -> None:
     assert parse_properties("a=1 \\\n   2\\\n# 3\nb=4\\") == {"a": "1 2# 3", "b": "4"}
 
 
+@pytest.mark.hole("6-quoted-secret")
 def test_no_message_quotes_a_secret() -> None:
     """The lines of a private key without backslashes at their ends, and a password that is too short."""
     key = "-----BEGIN PRIVATE KEY-----\nMIIEvQ==\n-----END PRIVATE KEY-----"

@@ -259,6 +259,7 @@ def test_settings_that_only_tune_are_stored(key: str, value: str) -> None:
     assert cluster.image.topic_overrides("a") == {key: value}
 
 
+@pytest.mark.hole("41-forged-author")
 def test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged() -> None:
     cluster = cluster_of(1)
 

@@ -41,6 +41,7 @@ def make_certificates(folder: Path) -> None:
     assert certificates.main([*service["command"].split()[3:], f"--folder={folder}", f"--owner={os.getuid()}"]) == 0
 
 
+@pytest.mark.hole("27-open-nodes")
 @pytest.mark.parametrize("file", ["one-node.yaml", "three-nodes.yaml", "bucket.yaml"])
 def test_nodes_are_closed_and_ports_advertised_for_localhost_are_published(file: str, tmp_path: Path) -> None:
     make_certificates(tmp_path)

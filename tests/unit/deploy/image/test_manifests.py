@@ -84,6 +84,7 @@ def test_a_node_cannot_ask_for_the_authority_and_an_update_leaves_it(make: Calla
     assert [each["name"] for each in the_one(make(), "RoleBinding")["subjects"]] == [pod["serviceAccountName"]]
 
 
+@pytest.mark.hole("28-open-port")
 @both
 def test_only_the_ports_for_clients_are_open_to_every_pod(make: Callable[[], list[Manifest]]) -> None:
     rules = the_one(make(), "NetworkPolicy")["spec"]["ingress"]

@@ -181,6 +181,7 @@ def test_nodes_that_would_use_kerberos_start_and_let_no_other_node_in() -> None:
     assert "no other node can log in" in str(CombinedConfig.parse(node_settings(variables).text).remarks)
 
 
+@pytest.mark.hole("25-weak-listener")
 @pytest.mark.parametrize("named", ["KAFKA:SASL_SSL,GRPC:SASL_SSL", "KAFKA:SASL_SSL", "GRPC:SASL_SSL"])
 def test_the_image_adds_no_listener_that_is_weaker_than_the_others(named: str) -> None:
     prefix = f"KAFKA_LISTENER_NAME_{named.partition(':')[0]}"
@@ -240,6 +241,7 @@ def test_bitnamis_users_are_for_plain_and_scram() -> None:
         node_settings(variables | {"KAFKA_CLIENT_USERS": "ann"})
 
 
+@pytest.mark.hole("44-default-password")
 def test_bitnamis_known_password_needs_a_switch() -> None:
     variables = ONE_OF_THREE | {"KAFKA_CFG_LISTENERS": ONE_OF_THREE["KAFKA_LISTENERS"]}
     for_clients = variables | protocols("PLAINTEXT")

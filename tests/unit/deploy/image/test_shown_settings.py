@@ -13,6 +13,7 @@ from klamm.deploy.image.environment import node_settings
 from klamm.deploy.image.shown_settings import without_secrets
 
 
+@pytest.mark.hole("29-printed-password")
 def test_the_command_hides_a_password(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setenv("KAFKA_SSL_KEY_PASSWORD", "open-sesame")

@@ -281,6 +281,7 @@ def test_no_cluster_is_made_in_the_data_folder_of_a_broker(tmp_path: Path) -> No
     assert folder_state(tmp_path) == before
 
 
+@pytest.mark.hole("43-shared-folder")
 @pytest.mark.parametrize("change", ["others may write", "another owner"])
 def test_a_folder_that_others_can_change_is_refused(
     clusters: Clusters, change: str, monkeypatch: pytest.MonkeyPatch
@@ -299,6 +300,7 @@ def test_a_folder_that_others_can_change_is_refused(
     assert folder_state(clusters.folder) == before
 
 
+@pytest.mark.hole("43-foreign-settings")
 def test_settings_that_came_with_a_project_are_shown_and_not_used(clusters: Clusters, tmp_path: Path) -> None:
     clusters.create()
     state = json.loads(state_path(clusters.folder).read_text()) | {"broker_config": {"broker.rack": "${file:/a:b}"}}
@@ -320,6 +322,7 @@ def test_defaults_for_all_brokers_that_came_with_a_project_are_not_used(clusters
         StandingCluster.load(Path(shutil.copytree(clusters.folder, tmp_path / "clone")))
 
 
+@pytest.mark.hole("43-foreign-links")
 @pytest.mark.parametrize("name", ["control.log", "cluster.json.new", "broker-1", "broker-1/log.txt"])
 def test_links_that_came_with_a_project_are_not_followed(clusters: Clusters, tmp_path: Path, name: str) -> None:
     clusters.create()

@@ -280,6 +280,7 @@ def test_sessions_over_the_wire(tmp_path: Path, version: int) -> None:
     run(tmp_path, test)
 
 
+@pytest.mark.hole("CVE-2018-1288")
 def test_replicas_of_others_do_not_copy_from_here(tmp_path: Path) -> None:
     """CVE-2018-1288: a client's fetch passed for that of a replica, and records were lost."""
 
@@ -376,6 +377,7 @@ def test_a_consumer_is_sent_to_a_replica_in_its_rack(tmp_path: Path, aware: bool
     run(tmp_path, test, racks=("a", "b", "c", "c"), rack_aware_fetch=aware)
 
 
+@pytest.mark.hole("empty-batches")
 def test_an_offset_in_a_segment_that_compaction_left_empty_brings_the_next_records(tmp_path: Path) -> None:
     """kafka-go repeats the same offset as long as an answer has batches but no records."""
 

@@ -46,6 +46,7 @@ def test_each_batch_is_answered_as_kafka_answers_it(tmp_path: Path) -> None:
     run_as_a_broker_does(main())
 
 
+@pytest.mark.hole("max-timestamp")
 def test_a_record_is_found_by_its_time_wherever_it_is_in_its_batch(tmp_path: Path) -> None:
     """kafka-go's Conn.WriteMessages writes the time of the last record into the header as the largest."""
 

@@ -561,6 +561,7 @@ def test_a_deletion_that_found_no_space_is_made_up_for_when_the_name_is_taken(pl
     assert not [path for path in disk.folders if path.endswith("-stray")]
 
 
+@pytest.mark.hole("14-folder-name")
 @pytest.mark.parametrize("topic", ["a/b", "a b", ""])
 def test_no_folder_is_made_for_a_name_that_no_topic_can_have(place: Place, topic: str) -> None:
     """The controllers refuse such names. The broker does not rely on that for where it writes."""

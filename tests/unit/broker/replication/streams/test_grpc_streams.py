@@ -175,6 +175,7 @@ def test_records_cross_break_and_change_direction(tmp_path: Path, caplog: pytest
     assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
+@pytest.mark.hole("1-made-up-epoch")
 def test_an_epoch_that_nobody_was_given_displaces_no_follower(tmp_path: Path) -> None:
     async def main() -> None:
         nodes = [Node(number, tmp_path) for number in (1, 2)]

@@ -55,6 +55,7 @@ def test_an_older_epoch_is_refused_and_a_newer_one_waits_for_metadata() -> None:
     assert (data.error_code, data.leader_epoch, bool(data.records)) == (0, 6, True)
 
 
+@pytest.mark.hole("5-unknown-partitions")
 def test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound() -> None:
     fixture = SessionFixture()
     fixture.append()

@@ -82,6 +82,7 @@ def test_a_user_that_does_not_exist_looks_like_one_that_does() -> None:
     assert 22 <= len(base64.b64decode(encoded)) <= 26  # as those of Kafka's tools
 
 
+@pytest.mark.hole("CVE-2017-12610")
 def test_nobody_logs_in_as_somebody_else() -> None:
     credentials = users("ann", "bob")
     fails(lambda: ScramExchange(credentials, SHA_256).take(b"n,a=bob,n=ann,r=abc"), "somebody else")
@@ -103,6 +104,7 @@ def test_a_delegation_token_and_an_endless_message_are_refused() -> None:
     fails(lambda: ScramExchange(users(), SHA_256).take(b"\xff"), "no text")
 
 
+@pytest.mark.hole("CVE-2024-56128")
 @pytest.mark.parametrize(
     ("final", "reason"),
     [
@@ -120,6 +122,7 @@ def test_a_last_message_must_belong_to_the_first_and_prove_the_password(final: s
     fails(lambda: exchange.take(final.encode()), reason)
 
 
+@pytest.mark.hole("CVE-2021-38153")
 def test_only_a_comparison_in_constant_time_decides(monkeypatch: pytest.MonkeyPatch) -> None:
     """CVE-2021-38153: the time until a refusal told how much of a password was right."""
     credentials = users("ann")

@@ -136,6 +136,7 @@ def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> Non
     run(Node(), test)
 
 
+@pytest.mark.hole("16-silent-connections")
 def test_silent_connections_do_not_switch_off_the_health_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 3_600)
 
@@ -166,6 +167,7 @@ def test_an_address_with_many_connections_displaces_only_its_own(monkeypatch: py
     run(Node(), test)
 
 
+@pytest.mark.hole("17-metrics-in-browser")
 def test_on_loopback_no_name_of_a_web_site_gets_the_metrics() -> None:
     async def test(address: Address) -> None:
         for host in ("localhost:9404", "127.0.0.1:9404", "[::1]:9404", "host.docker.internal", "www.example.org:9404"):

@@ -158,6 +158,7 @@ def test_what_is_no_request_of_a_session_is_refused_as_a_whole() -> None:
     assert client.ask({0: outcome(5)}) == []  # none of these damaged the session
 
 
+@pytest.mark.hole("12-foreign-session")
 def test_for_others_than_its_principal_there_is_no_session_of_that_id() -> None:
     of = sessions()
     _, session_id, _ = of.context(request(0, 0, wanted(0)), 12, 0, "User:ann").response([(wanted(0), outcome(5))])
