@@ -24,12 +24,13 @@ from contract.kafka_programs import (
     KlammProducing,
     Producing,
 )
+from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import WaitTimeoutError
 
 PARTITIONS = 3
 PROGRESS_BETWEEN_STEPS = 100
-SECONDS_MAX = 60.0
+STALL_SECONDS_MAX = 60.0
 
 
 class Load:
@@ -75,7 +76,7 @@ class Load:
         programs = (*self.producers, *self.members)
         self.cluster.wait_until(
             lambda: all(program.knows_brokers(brokers) for program in programs),
-            timeout_s=SECONDS_MAX,
+            timeout_s=WAIT_S,
             what=f"every client to know of {brokers} brokers",
         )
 
@@ -103,12 +104,12 @@ class Load:
             try:
                 self.cluster.wait_until(
                     lambda behind=behind: all(self.counts()[name] > count for name, count in behind.items()),  # type: ignore[misc]
-                    timeout_s=SECONDS_MAX,
+                    timeout_s=STALL_SECONDS_MAX,
                 )
             except WaitTimeoutError:
                 now = self.counts()
                 still = [name for name, count in behind.items() if now[name] == count]
-                pytest.fail(f"no progress in {SECONDS_MAX:g} s: {', '.join(still)}; all have come to {now}")
+                pytest.fail(f"no progress in {STALL_SECONDS_MAX:g} s: {', '.join(still)}; all have come to {now}")
 
     def stop_and_check(self) -> None:
         """Ends the producers, lets the groups read the rest, and compares all with what the cluster has."""
@@ -131,7 +132,7 @@ class Load:
             acked = {spot for producer in self.producers if producer.topic == topic for spot in producer.acked}
             self.cluster.wait_until(
                 lambda acked=acked, members=members: acked <= set().union(*[set(m.seen) for m in members]),  # type: ignore[misc]
-                timeout_s=SECONDS_MAX,
+                timeout_s=WAIT_S,
                 what=f"group {group} to be given all {len(acked)} records of {topic}",
             )
 
@@ -152,7 +153,7 @@ def stored(cluster: LocalCluster, topic: str) -> dict[tuple[int, int], bytes]:
     consumer = Consumer({"bootstrap.servers": cluster.kafka_bootstrap_servers, "group.id": "reader"})
     found = {}
     for number in range(PARTITIONS):
-        first, end = consumer.get_watermark_offsets(TopicPartition(topic, number), timeout=20)
+        first, end = consumer.get_watermark_offsets(TopicPartition(topic, number), timeout=WAIT_S)
         consumer.assign([TopicPartition(topic, number, first)])
         for message in read_confluent(consumer, end - first):
             found[number, message.offset()] = message.value() or b""
@@ -164,5 +165,5 @@ def committed_offsets(cluster: LocalCluster, group: str, topic: str) -> dict[int
     """What the group has committed, by partition."""
     admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap_servers})
     asked = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, number) for number in range(PARTITIONS)])
-    found = admin.list_consumer_group_offsets([asked])[group].result(30)
+    found = admin.list_consumer_group_offsets([asked])[group].result(WAIT_S)
     return {partition.partition: partition.offset for partition in found.topic_partitions}

@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any
 
 from confluent_kafka import Consumer
+from harness.waiting import WAIT_S
 
 Partition = tuple[str, int]
 
@@ -53,7 +54,7 @@ class PolledConsumer:
     def close(self) -> None:
         """Leaves the group."""
         self._ends.set()
-        self._thread.join(30)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
 
     def __enter__(self) -> PolledConsumer:

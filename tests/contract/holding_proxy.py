@@ -14,10 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
 from typing import Final, NamedTuple, Self, TypeVar
 
+from harness.waiting import WAIT_S
+
 A = TypeVar("A")
 
 HOST: Final = "127.0.0.1"
-SECONDS_MAX: Final = 30.0
 _SIZE: Final = struct.Struct(">i")
 _HEAD: Final = struct.Struct(">ihhi")  # of a request: size, API key, version, correlation id
 
@@ -52,7 +53,7 @@ class HoldingProxy:
     ) -> None:
         self._run(self._close())
         self._loop.call_soon_threadsafe(self._loop.stop)
-        self._ended.result(SECONDS_MAX)
+        self._ended.result(WAIT_S)
         self._thread.shutdown()
         self._loop.close()
 
@@ -60,7 +61,7 @@ class HoldingProxy:
         async def run() -> A:
             return await work
 
-        return asyncio.run_coroutine_threadsafe(run(), self._loop).result(SECONDS_MAX)
+        return asyncio.run_coroutine_threadsafe(run(), self._loop).result(WAIT_S)
 
     # --- for tests -------------------------------------------------------------------------------------------
 
@@ -86,7 +87,7 @@ class HoldingProxy:
         held, self._held = self._held, None
         assert held is not None, "no request was held up"
         held.broker.write(held.frame)
-        async with asyncio.timeout(SECONDS_MAX):
+        async with asyncio.timeout(WAIT_S):
             await held.answered.wait()
         held.broker.close()
 
@@ -96,7 +97,7 @@ class HoldingProxy:
         if self._held is not None:
             self._held.broker.close()
         others = asyncio.all_tasks() - {asyncio.current_task()}
-        await asyncio.wait(others, timeout=SECONDS_MAX) if others else None
+        await asyncio.wait(others, timeout=WAIT_S) if others else None
 
     async def _serve(self, client_reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         self._clients.add(client)

@@ -12,11 +12,10 @@ from typing import Any
 from confluent_kafka import Consumer, Message
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.kafka_client import KafkaClient, part
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, WAIT_S, wait_for
 from kafka import KafkaConsumer, TopicPartition
 from kio.schema.errors import ErrorCode
 
-READ_SECONDS_MAX = 30.0
 NEVER_FENCED_ALIVE = {"broker.session.timeout.ms": "60000"}
 """Controller settings for tests that kill brokers. A dead broker is still noticed by its broken connection. A broker
 that is only slow keeps its partitions, so clients see no faults except those of the test.
@@ -29,7 +28,7 @@ def create_topic(servers: str, topic: str, partitions: int = 1, **config: str) -
     """Makes a topic with as many replicas as the cluster gives by default; returns when every broker knows it."""
     admin = AdminClient({"bootstrap.servers": servers})
     new = NewTopic(topic, num_partitions=partitions, config=config)
-    admin.create_topics([new], operation_timeout=20)[topic].result(timeout=30)
+    admin.create_topics([new], operation_timeout=20)[topic].result(timeout=WAIT_S)
     asyncio.run(_wait_until_known(servers, topic))
 
 
@@ -38,7 +37,7 @@ async def _wait_until_known(servers: str, topic: str) -> None:
     version = 12
     for server in servers.split(","):
         host, _, port = server.rpartition(":")
-        async with asyncio.timeout(20), KafkaClient.connect(host, int(port)) as client:
+        async with asyncio.timeout(WAIT_S), KafkaClient.connect(host, int(port)) as client:
             wanted = part("metadata", version, "MetadataRequestTopic", topic_id=None, name=topic)
             code = None
             while code is not ErrorCode.none:
@@ -83,7 +82,7 @@ def forget_committed(consumer: KafkaConsumer) -> None:
 def read(consumer: KafkaConsumer, count: int) -> list[Any]:
     """The next `count` records of a kafka-python consumer; fewer if they do not come."""
     records: list[Any] = []
-    deadline = time.monotonic() + READ_SECONDS_MAX
+    deadline = time.monotonic() + WAIT_S
     while len(records) < count and time.monotonic() < deadline:
         for some in poll_patiently(consumer, max_records=count - len(records)).values():
             records += some
@@ -93,7 +92,7 @@ def read(consumer: KafkaConsumer, count: int) -> list[Any]:
 def read_confluent(consumer: Consumer, count: int) -> list[Message]:
     """The next `count` messages of a confluent-kafka consumer; fewer if they do not come."""
     messages: list[Message] = []
-    deadline = time.monotonic() + READ_SECONDS_MAX
+    deadline = time.monotonic() + WAIT_S
     while len(messages) < count and time.monotonic() < deadline:
         for message in consumer.consume(count - len(messages), timeout=0.2):
             assert message.error() is None, message.error()
@@ -101,7 +100,7 @@ def read_confluent(consumer: Consumer, count: int) -> list[Message]:
     return messages
 
 
-def poll_all_until(consumers: Sequence[Any], condition: Callable[[], bool], *, timeout_s: float = 30.0) -> None:
+def poll_all_until(consumers: Sequence[Any], condition: Callable[[], bool]) -> None:
     """Polls kafka-python and confluent-kafka consumers so that all take part in rebalances.
 
     Those of kafka-python in a thread each, for a join waits for the other members. Those of confluent-kafka in this
@@ -123,7 +122,7 @@ def poll_all_until(consumers: Sequence[Any], condition: Callable[[], bool], *, t
     with ThreadPoolExecutor(max(1, len(theirs))) as threads:
         polls = [threads.submit(poll, consumer) for consumer in theirs]
         try:
-            wait_for(condition_after_polls, timeout_s=timeout_s)
+            wait_for(condition_after_polls, timeout_s=PROMPT_S)
         finally:
             enough.set()
     for done in polls:

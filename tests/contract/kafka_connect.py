@@ -19,6 +19,7 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from contract.documented_acls import grant_documented
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError, connect_jars
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.ports import PortReservation
@@ -30,7 +31,6 @@ GROUP = "copies"
 SOURCE, TOPIC, SINK = "reader", "lines", "writer"
 LINES = [f"line {number} ".ljust(1023, ".") for number in range(1000)]
 """Each is as long as what the source reads at a time. It would keep some shorter ones until the file grows."""
-SECONDS_MAX = 120.0
 FILE = "org.apache.kafka.connect.file.FileStream"
 TEXT = "org.apache.kafka.connect.storage.StringConverter"
 
@@ -86,7 +86,7 @@ class Worker:
 
         def is_accepted() -> bool:
             try:
-                with urllib.request.urlopen(request, timeout=SECONDS_MAX) as response:
+                with urllib.request.urlopen(request, timeout=WAIT_S) as response:
                     return bool(response.status < 300)
             except urllib.error.HTTPError as error:
                 assert error.code in (404, 409, 500, 503), error.read()  # it is starting, or its group rebalances
@@ -104,7 +104,7 @@ class Worker:
             assert self._process.poll() is None, self._log.read_text(encoding="utf-8")[-3000:]
             return condition()
 
-        self._cluster.wait_until(holds, timeout_s=SECONDS_MAX, what=what)
+        self._cluster.wait_until(holds, timeout_s=WAIT_S, what=what)
 
 
 @contextmanager
@@ -138,7 +138,7 @@ def committed_lines(settings: dict[str, Any]) -> list[str]:
     consumer = Consumer(settings | reader)
     consumer.assign([TopicPartition(TOPIC, 0, 0)])
     values: list[str] = []
-    while (message := consumer.poll(SECONDS_MAX)) is not None and message.error() is None:
+    while (message := consumer.poll(WAIT_S)) is not None and message.error() is None:
         values.append((message.value() or b"").decode())
     consumer.close()
     return values

@@ -15,6 +15,7 @@ from typing import Any, Self
 from confluent_kafka import Consumer, KafkaException, Producer
 from contract.kafka_clients import poll_patiently
 from harness.librdkafka import FREQUENT_METADATA
+from harness.waiting import WAIT_S
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as KafkaPythonError
 from klamm.client import Consumer as KlammConsumer
@@ -23,7 +24,6 @@ from klamm.client import TopicPartition as KlammPartition
 from klamm.proto.errors import KafkaError as KlammError
 
 PACE_SECONDS = 0.003
-STOP_SECONDS_MAX = 60.0
 KAFKA_PYTHON_METADATA_MS = 1_000
 """kafka-python only asks the brokers in its last metadata. If that named a single live broker (the others were fenced
 on a busy machine), it hangs when that broker is killed. So it must refresh its metadata often.
@@ -58,7 +58,7 @@ class Program(ABC):
     def stop(self) -> None:
         """Lets it finish what it has begun."""
         self._stopping.set()
-        self._thread.join(STOP_SECONDS_MAX)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive(), f"{type(self).__name__} does not end"
 
     def _run(self) -> None:
@@ -131,7 +131,7 @@ class KafkaPythonProducing(Producing):
             future = self._producer.send(self.topic, value)
             future.add_callback(lambda sent, value=value: self.note(value, sent.partition, sent.offset))
             future.add_errback(lambda _, value=value: self.doubtful.add(value))
-        self._producer.flush(timeout=STOP_SECONDS_MAX)
+        self._producer.flush(timeout=WAIT_S)
         self._producer.close()
 
 
@@ -146,7 +146,7 @@ class ConfluentProducing(Producing):
         while not self._stopping.is_set():
             self._producer.produce(self.topic, self.next_value(), on_delivery=self._delivered)
             self._producer.poll(0)
-        assert self._producer.flush(STOP_SECONDS_MAX) == 0
+        assert self._producer.flush(WAIT_S) == 0
 
     def _delivered(self, error: Any, message: Any) -> None:
         if error is None:
@@ -170,7 +170,7 @@ class KlammProducing(Producing):
         self._producer.flush()
         for value, future in sent:
             try:
-                response = future.get(timeout=STOP_SECONDS_MAX)
+                response = future.get(timeout=WAIT_S)
             except KlammError:
                 self.doubtful.add(value)
             else:

@@ -19,6 +19,7 @@ import zlib
 from pathlib import Path
 
 from contract.tool_server import ToolServer
+from harness.waiting import WAIT_S
 
 POM = Path(__file__).parents[1] / "contract" / "java" / "pom.xml"
 STREAMS = POM.parent / "streams"
@@ -29,7 +30,6 @@ SERVER = POM.parent / "tools" / "ToolServer.java"
 CACHE = Path.home() / ".cache" / "klamm" / "kafka-jars"
 COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 MAVEN_SECONDS_MAX = 300
-CALL_SECONDS_MAX = 60.0
 
 TOOLS = {
     "kafka-acls": "org.apache.kafka.tools.AclCommand",
@@ -126,11 +126,9 @@ class KafkaTools:
         # The shared JVM's program compiles only against the version in the pom.
         if tool in NEED_THEIR_OWN_JVM or shutil.which("javac") is None or "KLAMM_KAFKA_VERSION" in os.environ:
             command = self.command(tool, *arguments)
-            return subprocess.run(
-                command, input=given, capture_output=True, text=True, timeout=CALL_SECONDS_MAX, check=False
-            )
+            return subprocess.run(command, input=given, capture_output=True, text=True, timeout=WAIT_S, check=False)
         server = _server(*self.java, "-cp", compiled(SERVER, self.class_path), SERVER.stem)
-        return server.run([TOOLS[tool], *arguments], given, CALL_SECONDS_MAX)
+        return server.run([TOOLS[tool], *arguments], given)
 
     def run(self, tool: str, *arguments: str, given: str = "") -> str:
         """What it prints. :raises AssertionError: it fails."""
@@ -159,7 +157,7 @@ def compiled(source: Path, class_path: str) -> str:
         with tempfile.TemporaryDirectory(dir=CACHE) as folder:
             # A compiler that lives for seconds: optimizations for long runs would only slow its start.
             options = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none", "-cp", class_path)
-            subprocess.run([compiler, *options, "-d", f"{folder}/classes", source], timeout=60, check=True)
+            subprocess.run([compiler, *options, "-d", f"{folder}/classes", source], timeout=WAIT_S, check=True)
             with contextlib.suppress(OSError):  # another process was faster
                 Path(folder, "classes").rename(classes)
     return f"{class_path}:{classes}"

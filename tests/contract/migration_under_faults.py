@@ -27,7 +27,7 @@ from klamm.deploy.local import LocalCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
-WAIT_S: Final = 180
+LONG_WAIT_S: Final = 180
 REPLICATED: Final = {
     "default.replication.factor": "3",
     "offsets.topic.replication.factor": "3",
@@ -41,14 +41,14 @@ ORDERS: Final = TopicPartition("orders", 0)
 def write_transactions(source: KafkaSide, stopping: threading.Event, random: Random) -> None:
     producer = source.producer(transactional_id="shop")
     numbers = count()
-    producer.init_transactions(WAIT_S)
+    producer.init_transactions(LONG_WAIT_S)
     while not stopping.wait(0.05):
         producer.begin_transaction()
         for _ in range(random.randint(1, 20)):
             producer.produce("orders", b"%d" % next(numbers), partition=random.randrange(3))
             producer.produce("prices", random.choice((None, random.randbytes(20))), b"%d" % random.randrange(200))
-        producer.flush(WAIT_S)
-        (producer.commit_transaction if random.random() < 0.8 else producer.abort_transaction)(WAIT_S)
+        producer.flush(LONG_WAIT_S)
+        (producer.commit_transaction if random.random() < 0.8 else producer.abort_transaction)(LONG_WAIT_S)
 
 
 def write_plainly(source: KafkaSide, stopping: threading.Event, random: Random) -> None:
@@ -58,11 +58,11 @@ def write_plainly(source: KafkaSide, stopping: threading.Event, random: Random) 
             break
         producer.produce("uploads", random.randbytes(2_000_000 if number % 2000 == 0 else 200))
         producer.poll(0)
-    assert producer.flush(WAIT_S) == 0
+    assert producer.flush(LONG_WAIT_S) == 0
 
 
 def is_in_sync(source: KafkaSide) -> bool:
-    topics = source.admin.list_topics(timeout=WAIT_S).topics.values()
+    topics = source.admin.list_topics(timeout=LONG_WAIT_S).topics.values()
     return all(len(each.isrs) == 3 for topic in topics for each in topic.partitions.values())
 
 
@@ -75,7 +75,7 @@ def test_consumers_go_on_at_exactly_their_next_record() -> None:
         admin = stack.enter_context(Admin(bootstrap_servers=klamm.bootstrap_servers))
         kafka.start()
         source, copy = KafkaSide(kafka.servers), KafkaSide(klamm.kafka_bootstrap_servers)
-        wait_for(lambda: len(source.admin.list_topics(timeout=WAIT_S).brokers) == 3)
+        wait_for(lambda: len(source.admin.list_topics(timeout=LONG_WAIT_S).brokers) == 3)
         for topic, settings in {"orders": {}, "prices": COMPACTED, "uploads": {"max.message.bytes": "3000000"}}.items():
             source.create(topic, 3, settings)
         threads = stack.enter_context(ThreadPoolExecutor(2))
@@ -96,8 +96,8 @@ def test_consumers_go_on_at_exactly_their_next_record() -> None:
                 found = admin.list_offsets({ORDERS: -1}, within_ms=500).get(ORDERS)
                 return found.offset if found else -1
 
-            goal = wait_for(lambda: max(0, end()), timeout_s=WAIT_S) + 100
-            wait_for(lambda: end() >= goal, timeout_s=WAIT_S)
+            goal = wait_for(lambda: max(0, end()), timeout_s=LONG_WAIT_S) + 100
+            wait_for(lambda: end() >= goal, timeout_s=LONG_WAIT_S)
 
         def read_with_java(side: KafkaSide, number: int, *options: str) -> list[str]:
             given = (
@@ -120,7 +120,7 @@ def test_consumers_go_on_at_exactly_their_next_record() -> None:
                 found = [
                     each.value().decode()
                     for _ in range(number)
-                    for each in consumer.consume(1, WAIT_S)
+                    for each in consumer.consume(1, LONG_WAIT_S)
                     if not each.error()
                 ]  # type: ignore[union-attr]
                 consumer.commit(asynchronous=False)
@@ -135,10 +135,12 @@ def test_consumers_go_on_at_exactly_their_next_record() -> None:
                 copier.kill()
                 copier = start_copier()
             elif fault == "kafka":
-                kafka.kill(leader := source.admin.list_topics("orders", WAIT_S).topics["orders"].partitions[0].leader)
+                kafka.kill(
+                    leader := source.admin.list_topics("orders", LONG_WAIT_S).topics["orders"].partitions[0].leader
+                )
                 await_progress()
                 kafka.start_node(leader)
-                wait_for(partial(is_in_sync, source), timeout_s=WAIT_S)
+                wait_for(partial(is_in_sync, source), timeout_s=LONG_WAIT_S)
             else:
                 klamm.kill(leader := klamm.leader_of("orders") or random.choice((1, 2, 3)))
                 await_progress()

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from typing import Final
 
 from confluent_kafka import KafkaException, Producer
+from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, TopicPartition
 from klamm.client import Producer as KlammProducer
 from klamm.deploy.local import LocalCluster
 
 TOPIC: Final = "transferred"
-SECONDS_MAX: Final = 60.0
 _OPEN_MS_MAX: Final = 600_000
 """The cluster aborts none before the test gives up."""
 _RECORDS: Final = 10
@@ -34,7 +34,7 @@ class OpenTransactions:
                 "transaction.timeout.ms": _OPEN_MS_MAX,
             }
         )
-        self._confluent.init_transactions(SECONDS_MAX)
+        self._confluent.init_transactions(WAIT_S)
         self._klamm = KlammProducer(
             bootstrap_servers=self._servers, transactional_id="klamm", transaction_timeout_ms=_OPEN_MS_MAX
         )
@@ -82,10 +82,10 @@ class OpenTransactions:
                 TOPIC, value, partition=_CONFLUENT, on_delivery=lambda error, _: errors.append(error)
             )
         futures = [self._klamm.send(TOPIC, value, partition=_KLAMM) for value in values]
-        assert self._confluent.flush(SECONDS_MAX) == 0
+        assert self._confluent.flush(WAIT_S) == 0
         assert errors == [None] * len(values)
         for future in futures:
-            future.get(timeout=SECONDS_MAX)
+            future.get(timeout=WAIT_S)
         return values
 
     @staticmethod
@@ -93,7 +93,7 @@ class OpenTransactions:
         """Commits or aborts. librdkafka leaves it to its user to go on after a retriable error."""
         while True:
             try:
-                call(SECONDS_MAX)
+                call(WAIT_S)
                 return
             except KafkaException as error:
                 if not error.args[0].retriable():

@@ -23,10 +23,11 @@ from pathlib import Path
 
 import pytest
 from benchmarks.builds import PURE, python_of
-from contract.client_load import SECONDS_MAX, Load
+from contract.client_load import Load
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.open_transactions import OpenTransactions
 from contract.share_consumers import accept, send, worker
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, NewTopic, ShareConsumer
 from klamm.cluster.features import METADATA_VERSION
 from klamm.deploy.local import LocalCluster
@@ -74,9 +75,9 @@ def before() -> Path:
 
 def exchange(cluster: LocalCluster, node: int | str) -> None:
     """Restarts a node as the documentation says: the next one follows when all is well again."""
-    cluster.stop_node(node, timeout_s=SECONDS_MAX)
+    cluster.stop_node(node, timeout_s=WAIT_S)
     cluster.start_node(node)
-    cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=SECONDS_MAX, what="a healthy cluster")
+    cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S, what="a healthy cluster")
 
 
 def join_queue(cluster: LocalCluster) -> ShareConsumer:
@@ -95,7 +96,7 @@ def check_share_groups(cluster: LocalCluster) -> None:
     servers = cluster.kafka_bootstrap_servers
     with join_queue(cluster) as queue:
         send(servers, "jobs", [0])
-        job = queue.poll(int(SECONDS_MAX * 1000))
+        job = queue.poll(WAIT_MS)
         assert job is not None and job.value == b"0"
         job.accept().get()
     send(servers, "jobs", [1, 2])

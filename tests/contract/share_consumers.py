@@ -10,8 +10,8 @@ from typing import Any
 from confluent_kafka import AcknowledgeType, Message, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from harness.kafka_client import KafkaClient, part
+from harness.waiting import PROMPT_S, WAIT_S
 
-SECONDS_MAX = 30.0
 _DESCRIBE_CONFIGS = 4  # the version
 _GROUP = 32
 
@@ -23,7 +23,7 @@ def configure_group(servers: str, group: str, settings: Mapping[str, str]) -> No
     ]
     admin = AdminClient({"bootstrap.servers": servers})
     resource = ConfigResource(ResourceType.GROUP, group, incremental_configs=entries)
-    admin.incremental_alter_configs([resource])[resource].result(SECONDS_MAX)
+    admin.incremental_alter_configs([resource])[resource].result(WAIT_S)
     for server in servers.split(","):
         asyncio.run(_wait_until_known(server, group, settings))
 
@@ -32,7 +32,7 @@ async def _wait_until_known(server: str, group: str, settings: Mapping[str, str]
     host, _, port = server.rpartition(":")
     wanted = {"resource_type": _GROUP, "resource_name": group, "configuration_keys": tuple(settings)}
     resources = (part("describe_configs", _DESCRIBE_CONFIGS, "DescribeConfigsResource", **wanted),)
-    async with asyncio.timeout(SECONDS_MAX), KafkaClient.connect(host, int(port)) as client:
+    async with asyncio.timeout(WAIT_S), KafkaClient.connect(host, int(port)) as client:
         known = None
         while known != settings:
             (result,) = (await client.call("describe_configs", _DESCRIBE_CONFIGS, resources=resources)).results
@@ -42,7 +42,7 @@ async def _wait_until_known(server: str, group: str, settings: Mapping[str, str]
 def send(servers: str, topic: str, numbers: Iterable[int], partition: int = 0, timestamp: int = 0) -> None:
     """Sends the numbers in one batch. The timestamp 0 means now."""
     producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True, "linger.ms": 10_000})
-    producer.list_topics(topic, SECONDS_MAX)
+    producer.list_topics(topic, WAIT_S)
     errors = []
     for number in numbers:
         producer.produce(
@@ -52,7 +52,7 @@ def send(servers: str, topic: str, numbers: Iterable[int], partition: int = 0, t
             timestamp=timestamp,
             on_delivery=lambda error, _: errors.append(error),
         )
-    assert producer.flush(SECONDS_MAX) == 0
+    assert producer.flush(WAIT_S) == 0
     assert set(errors) == {None}
 
 
@@ -66,7 +66,7 @@ def worker(servers: str, name: str, settings: Mapping[str, Any] | None = None) -
 
 def next_records(consumer: ShareConsumer) -> list[Message]:
     """What the first poll brings that brings something."""
-    deadline = time.monotonic() + SECONDS_MAX
+    deadline = time.monotonic() + PROMPT_S
     while not (messages := list(consumer.poll(0.2))):
         assert time.monotonic() < deadline, "no record has come"
     assert [message.error() for message in messages] == [None] * len(messages)
@@ -81,7 +81,7 @@ def decide(
     for message in messages:
         consumer.acknowledge(message, kind)
         numbers.append(number_of(message))
-    assert set(consumer.commit_sync(SECONDS_MAX).values()) == {None}
+    assert set(consumer.commit_sync(WAIT_S).values()) == {None}
     return numbers
 
 

@@ -23,11 +23,10 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from harness.metadata_everywhere import wait_until_known_everywhere
+from harness.waiting import WAIT_S
 from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition as KafkaTopicPartition
 from klamm.deploy.local import LocalCluster
-
-SECONDS_MAX = 30
 
 
 @pytest.fixture
@@ -44,31 +43,31 @@ def kafka_python(servers: str) -> Iterator[KafkaAdminClient]:
 
 def done(futures: Any) -> list[Any]:
     """The results of a call on several things."""
-    return [future.result(SECONDS_MAX) for future in futures.values()]
+    return [future.result(WAIT_S) for future in futures.values()]
 
 
 def produce(servers: str, topic: str, count: int) -> None:
     producer = Producer({"bootstrap.servers": servers, "log_level": 0, "enable.idempotence": True})
     for number in range(count):
         producer.produce(topic, b"%d" % number, partition=0)
-    assert producer.flush(SECONDS_MAX) == 0
+    assert producer.flush(WAIT_S) == 0
 
 
 def test_a_topic_from_its_creation_to_its_end(admin: AdminClient, cluster: LocalCluster, name: str) -> None:
-    done(admin.create_topics([NewTopic(name, 2, config={"retention.ms": "99999"})], operation_timeout=SECONDS_MAX))
+    done(admin.create_topics([NewTopic(name, 2, config={"retention.ms": "99999"})], operation_timeout=30))
     wait_until_known_everywhere(cluster)  # the client may ask a different broker each time
     with pytest.raises(KafkaException, match="already exists"):
         done(admin.create_topics([NewTopic(name, 2)]))
     done(admin.create_topics([NewTopic(name + "-not-made", 2)], validate_only=True))
-    topics = admin.list_topics(timeout=SECONDS_MAX).topics
+    topics = admin.list_topics(timeout=WAIT_S).topics
     assert len(topics[name].partitions) == 2
     assert name + "-not-made" not in topics
     done(admin.create_partitions([NewPartitions(name, 3)]))
     wait_until_known_everywhere(cluster)
-    assert len(admin.list_topics(name, timeout=SECONDS_MAX).topics[name].partitions) == 3
-    done(admin.delete_topics([name], operation_timeout=SECONDS_MAX))
+    assert len(admin.list_topics(name, timeout=WAIT_S).topics[name].partitions) == 3
+    done(admin.delete_topics([name], operation_timeout=30))
     wait_until_known_everywhere(cluster)
-    assert name not in admin.list_topics(timeout=SECONDS_MAX).topics
+    assert name not in admin.list_topics(timeout=WAIT_S).topics
 
 
 def test_settings_of_topics_and_brokers(admin: AdminClient, cluster: LocalCluster, name: str) -> None:
@@ -124,14 +123,14 @@ def test_offsets_and_deleted_records(admin: AdminClient, servers: str, name: str
 def test_the_cluster_and_elections(admin: AdminClient, cluster: LocalCluster, name: str) -> None:
     done(admin.create_topics([NewTopic(name, 1)]))
     wait_until_known_everywhere(cluster)
-    described = admin.describe_cluster(include_authorized_operations=True).result(SECONDS_MAX)
+    described = admin.describe_cluster(include_authorized_operations=True).result(WAIT_S)
     assert described.controller.id in {node.id for node in described.nodes}
     assert described.authorized_operations
     partition = TopicPartition(name, 0)
-    [outcome] = admin.elect_leaders(ElectionType.PREFERRED, [partition]).result(SECONDS_MAX).values()
+    [outcome] = admin.elect_leaders(ElectionType.PREFERRED, [partition]).result(WAIT_S).values()
     assert outcome.name() == "ELECTION_NOT_NEEDED"
     # The response names only partitions whose leader changes or cannot change, and none of ours does.
-    everything = admin.elect_leaders(ElectionType.PREFERRED).result(SECONDS_MAX)
+    everything = admin.elect_leaders(ElectionType.PREFERRED).result(WAIT_S)
     assert name not in {each.topic for each in everything}
 
 
@@ -170,7 +169,7 @@ def test_what_does_not_exist_is_reported_in_kafkas_words(admin: AdminClient, kaf
     pattern = (ResourceType.TOPIC, "a", ResourcePatternType.LITERAL)
     acl = AclBinding(*pattern, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW)
     assert refusal(admin.create_acls([acl])[acl]) == KafkaError.SECURITY_DISABLED
-    assert admin.describe_user_scram_credentials().result(SECONDS_MAX) == {}
+    assert admin.describe_user_scram_credentials().result(WAIT_S) == {}
     assert refusal(admin.describe_user_scram_credentials(["a"])["a"]) == KafkaError.RESOURCE_NOT_FOUND
     assert kafka_python.describe_features()["metadata.version"]["finalized"] == (33, 33)
 
@@ -178,6 +177,6 @@ def test_what_does_not_exist_is_reported_in_kafkas_words(admin: AdminClient, kaf
 def refusal(future: Any) -> int:
     """The code of the error with which a call failed."""
     with pytest.raises(KafkaException) as caught:
-        future.result(SECONDS_MAX)
+        future.result(WAIT_S)
     code: int = caught.value.args[0].code()
     return code

@@ -19,6 +19,7 @@ from contract.printing_consumer import LIBRARIES, TOPIC
 from contract.share_consumers import next_records, worker
 from harness.klamm_command import run_klamm
 from harness.migration import migrate
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
 from klamm.client.operations.lag import group_lag
 from klamm.deploy.local import LocalCluster
@@ -29,7 +30,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600
 
 ORDERS = TopicPartition(TOPIC, 0)
 GROUPS = ("java", *LIBRARIES)
-WAIT_S = 120
 GRACE_S = 10
 SETTINGS = {"remote.log.backup.interval.ms": 500, "offsets.topic.num.partitions": 1}
 

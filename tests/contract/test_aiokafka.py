@@ -8,21 +8,20 @@ from collections.abc import Callable
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from contract.kafka_clients import create_topic
+from harness.waiting import PROMPT_S, WAIT_S
 
 pytestmark = pytest.mark.integration
-
-SECONDS_MAX = 30.0
 
 
 async def read(consumer: AIOKafkaConsumer, count: int) -> list[bytes]:
     async def read_them() -> list[bytes]:
         return [(await consumer.getone()).value for _ in range(count)]
 
-    return await asyncio.wait_for(read_them(), SECONDS_MAX)
+    return await asyncio.wait_for(read_them(), WAIT_S)
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(SECONDS_MAX):
+    async with asyncio.timeout(PROMPT_S):
         while not condition():  # noqa: ASYNC110 - aiokafka offers no event for it
             await asyncio.sleep(0.02)
 

@@ -36,6 +36,7 @@ from harness.kafka_client import KafkaClient, produce_one
 from harness.klamm_command import run_klamm
 from harness.log_builder import append, end, write
 from harness.strange_batches import STRANGE
+from harness.waiting import WAIT_S
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.file_check import LastRun
@@ -114,14 +115,14 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
             name: subprocess.Popen([sys.executable, "-P", "-m", *command], stderr=subprocess.PIPE, text=True)
             for name, command in programs(folder, tmp_path).items()
         }
-        said = {name: process.communicate(timeout=120)[1] for name, process in started.items()}
+        said = {name: process.communicate(timeout=WAIT_S)[1] for name, process in started.items()}
     finally:
         refused.set()
         writer.join()
     for name, text in said.items():
         assert "has the data of node 1 of the Apache Kafka cluster" in text, f"{name}: {text}"
         assert started[name].returncode in (1, 2)
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     assert errors and not any(errors)
     after = state()
     # Only names are compared, because pytest needs gigabytes to show the difference of Kafka's indexes.
@@ -130,7 +131,7 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
     settings = {"bootstrap.servers": kafka.servers, "group.id": "g", "auto.offset.reset": "earliest"}
     with closing(Consumer(settings)) as consumer:
         consumer.subscribe(["idle", "busy"])
-        records = consumer.consume(1000 + len(errors), timeout=60)
+        records = consumer.consume(1000 + len(errors), timeout=WAIT_S)
     assert [record.error() for record in records] == [None] * (1000 + len(errors))
 
 
@@ -163,22 +164,22 @@ def write_with_kafka(servers: str) -> int:
     producers = [Producer({**settings, "transactional.id": f"t{number}"}) for number in range(3)]
     committed = 0
     for producer in producers:
-        producer.init_transactions(60)
+        producer.init_transactions(WAIT_S)
     for number in range(12):
         for producer in producers:
             producer.begin_transaction()
             for _ in range(10):
                 producer.produce(TOPIC, b"%02d" % number * 4000)
-            producer.flush(60)
+            producer.flush(WAIT_S)
         for index, producer in enumerate(reversed(producers)):
             if (number + index) % 3:
-                producer.abort_transaction(60)
+                producer.abort_transaction(WAIT_S)
             else:
-                producer.commit_transaction(60)
+                producer.commit_transaction(WAIT_S)
                 committed += 10
     producers[0].begin_transaction()
     producers[0].produce(TOPIC, b"open")
-    producers[0].flush(60)
+    producers[0].flush(WAIT_S)
     return committed
 
 
@@ -187,7 +188,7 @@ def consume(servers: str, count: int) -> list[tuple[int, bytes | None]]:
     settings = {"bootstrap.servers": servers, "group.id": "none", "enable.auto.commit": False}
     with closing(Consumer({**settings, "isolation.level": "read_committed"})) as consumer:
         consumer.assign([TopicPartition(TOPIC, 0, 0)])
-        records = consumer.consume(count, timeout=60) + consumer.consume(1, timeout=1)
+        records = consumer.consume(count, timeout=WAIT_S) + consumer.consume(1, timeout=1)
     assert [record.error() for record in records] == [None] * count
     return [(record.offset(), record.value()) for record in records]  # type: ignore[misc]
 

@@ -9,6 +9,7 @@ from confluent_kafka import TopicPartition as ConfluentPartition
 from contract.kafka_clients import read, read_confluent
 from harness.metadata_everywhere import wait_until_known_everywhere
 from harness.record_batches import YESTERDAY_MS
+from harness.waiting import WAIT_MS, WAIT_S
 from kafka import KafkaConsumer
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
@@ -43,8 +44,8 @@ def test_from_kafka_to_grpc(plain_cluster: LocalCluster, name: str, compression:
     producer = ConfluentProducer({"bootstrap.servers": servers, "compression.type": compression})
     for number in range(COUNT):
         producer.produce(name, b"%d" % number, key=b"k", headers={"h": b"1"}, timestamp=YESTERDAY_MS)
-    assert producer.flush(30) == 0
-    with Consumer(bootstrap_servers=plain_cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    assert producer.flush(WAIT_S) == 0
+    with Consumer(bootstrap_servers=plain_cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([TopicPartition(name, 0)])
         consumer.seek(TopicPartition(name, 0), 0)
         records = [record for _, record in zip(range(COUNT), consumer, strict=False)]
@@ -58,7 +59,7 @@ def test_topics_and_committed_offsets_are_the_same_behind_both(cluster: LocalClu
     wait_until_known_everywhere(cluster)
     options = {"bootstrap.servers": cluster.kafka_bootstrap_servers, "group.id": name}
     confluent = ConfluentConsumer(options)
-    assert len(confluent.list_topics(name, timeout=10).topics[name].partitions) == 2
+    assert len(confluent.list_topics(name, timeout=WAIT_S).topics[name].partitions) == 2
     confluent.commit(offsets=[ConfluentPartition(name, 1, 42)], asynchronous=False)
     confluent.close()
     with Consumer(bootstrap_servers=cluster.bootstrap_servers, group_id=name) as consumer:

@@ -15,14 +15,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from contract.confluent_consumers import Partition, PolledConsumer, shared_out
 from contract.kafka_clients import NEVER_FENCED_ALIVE, poll_patiently
 from harness.metadata_everywhere import wait_until_known_everywhere
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
 OFFSETS_PARTITIONS = 5
-TIMEOUT_S = 40.0
 SESSION_MS = 6_000
 HEARTBEAT_MS = 200
 LOADING = (
@@ -69,7 +68,7 @@ class PythonConsumer:
 
     def close(self) -> None:
         self._ends.set()
-        self._thread.join(30)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
 
     def __enter__(self) -> PythonConsumer:
@@ -108,7 +107,7 @@ class Topic:
         return self.admin.describe_consumer_groups([self.group])[self.group].result()
 
     def wait_shared_out(self, *consumers: Any) -> None:
-        wait_for(lambda: shared_out(consumers, self.partitions), timeout_s=TIMEOUT_S)
+        wait_for(lambda: shared_out(consumers, self.partitions))
 
 
 def test_members_of_two_libraries_share_a_topic(cluster: LocalCluster) -> None:
@@ -154,11 +153,11 @@ def test_a_static_member_that_restarts_disturbs_nobody_and_its_double_is_fenced(
         first.revoked.clear()
         second.close()
         again = topic.consumer(group_instance_id="two")
-        wait_for(lambda: again.owned == mine, timeout_s=TIMEOUT_S)
+        wait_for(lambda: again.owned == mine)
         assert (first.owned, first.revoked) == (others, [])
         double = stack.enter_context(topic.consumer(group_instance_id="two"))
-        wait_for(lambda: double.owned == mine, timeout_s=TIMEOUT_S)
-        wait_for(lambda: any("fenced" in error for error in again.errors), timeout_s=TIMEOUT_S)
+        wait_for(lambda: double.owned == mine)
+        wait_for(lambda: any("fenced" in error for error in again.errors))
         again.close()
 
 
@@ -173,10 +172,10 @@ def test_a_group_outlives_its_coordinator(cluster: LocalCluster) -> None:
         cluster.kill(coordinator)
         # An admin client that knew the old coordinator may never ask for the new one: see
         # docs/reference/compatibility.md.
-        wait_for(lambda: coordinator not in _coordinators(cluster), timeout_s=TIMEOUT_S)
+        wait_for(lambda: coordinator not in _coordinators(cluster))
         wait_until_known_everywhere(cluster)
         topic.admin = AdminClient({"bootstrap.servers": topic.servers})
-        described = wait_for(lambda: _elsewhere(topic, coordinator), timeout_s=TIMEOUT_S)
+        described = wait_for(lambda: _elsewhere(topic, coordinator))
         assert (described.state.name, len(described.members)) == ("STABLE", 2)
         assert (first.owned, second.owned) == before
         third = stack.enter_context(topic.consumer())

@@ -20,13 +20,12 @@ from typing import Any, TypeVar
 import aiokafka
 import kafka
 import pytest
+from harness.waiting import WAIT_S
 from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "clients-under-faults.md"
-SECONDS_MAX = 20
-"""For each program, because a changed library may hang."""
 ORDERS = aiokafka.TopicPartition("orders", 0)
 
 T = TypeVar("T")
@@ -44,7 +43,7 @@ def expect_bug(letter: str, library: str, seen: object, buggy: object) -> None:
 
 
 def run(program: Coroutine[Any, Any, T]) -> T:
-    return asyncio.run(asyncio.wait_for(program, SECONDS_MAX))
+    return asyncio.run(asyncio.wait_for(program, WAIT_S))
 
 
 def run_blocking(program: Callable[[], T]) -> T:
@@ -57,7 +56,7 @@ def run_blocking(program: Callable[[], T]) -> T:
             result.set_exception(error)
 
     threading.Thread(target=work, daemon=True).start()
-    return result.result(SECONDS_MAX)
+    return result.result(WAIT_S)
 
 
 def log_of(klamm: Kit) -> str:

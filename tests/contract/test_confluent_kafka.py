@@ -23,7 +23,7 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 from contract.kafka_clients import create_topic, poll_all_until, read_confluent
 from harness.librdkafka import FREQUENT_METADATA
 from harness.record_batches import YESTERDAY_MS
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -39,7 +39,7 @@ def produce(servers: str, topic: str, count: int, *, partition: int = 0, **optio
     for number in range(count):
         producer.produce(topic, b"%d" % number, partition=partition, on_delivery=on_delivery)
         producer.poll(0)
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     return delivered
 
 
@@ -79,7 +79,7 @@ def test_delivery_callbacks_and_a_topic_that_comes_to_be(servers: str, name: str
             on_delivery=lambda error, message: delivered.append((error, message)),
         )
         producer.poll(0)
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     assert [error for error, _ in delivered] == [None] * 100
     assert sorted(message.offset() for _, message in delivered) == list(range(100))
     consumer = consumer_of(servers, name)
@@ -107,14 +107,14 @@ def test_idempotent_producer_with_each_compression(three_servers: str, name: str
 def test_list_topics(servers: str, name: str) -> None:
     create_topic(servers, name, 3)
     consumer = consumer_of(servers, name)
-    metadata = consumer.list_topics(timeout=10)
+    metadata = consumer.list_topics(timeout=WAIT_S)
     assert name in metadata.topics
     assert sorted(metadata.topics[name].partitions) == [0, 1, 2]
     assert len(metadata.brokers) == len(servers.split(","))
-    one = consumer.list_topics(name, timeout=10).topics[name].partitions[0]
+    one = consumer.list_topics(name, timeout=WAIT_S).topics[name].partitions[0]
     assert one.leader in metadata.brokers
     assert set(one.isrs) == set(one.replicas)
-    missing = consumer.list_topics(f"{name}-missing", timeout=10).topics[f"{name}-missing"]
+    missing = consumer.list_topics(f"{name}-missing", timeout=WAIT_S).topics[f"{name}-missing"]
     assert missing.error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART
     consumer.close()
 
@@ -137,7 +137,7 @@ def test_commit_restart_and_resume(servers: str, name: str, protocol: str) -> No
     consumer.subscribe([name])
     assert values(read_confluent(consumer, 7)) == [3, 4, 5, 6, 7, 8, 9]
     consumer.commit(offsets=[TopicPartition(name, 0, 5, "a note")], asynchronous=False)
-    (found,) = consumer.committed([TopicPartition(name, 0)], timeout=10)
+    (found,) = consumer.committed([TopicPartition(name, 0)], timeout=WAIT_S)
     assert (found.offset, found.metadata) == (5, "a note")
     consumer.close()
 
@@ -175,10 +175,10 @@ def test_offsets_for_times_and_latest(three_servers: str, name: str) -> None:
     producer = Producer({"bootstrap.servers": three_servers})
     for number in range(10):
         producer.produce(name, b"%d" % number, timestamp=YESTERDAY_MS + 1_000 * number)
-    producer.flush(30)
+    producer.flush(WAIT_S)
     consumer = consumer_of(three_servers, name)
     asked = [TopicPartition(name, 0, YESTERDAY_MS + 4_500)]
-    assert consumer.offsets_for_times(asked, timeout=10)[0].offset == 5
+    assert consumer.offsets_for_times(asked, timeout=WAIT_S)[0].offset == 5
     consumer.close()
 
 
@@ -187,7 +187,7 @@ def test_an_unknown_partition_is_an_error_of_the_message(three_servers: str, nam
     errors: list[KafkaError | None] = []
     producer = Producer({"bootstrap.servers": three_servers, "message.timeout.ms": 5_000})
     producer.produce(name, b"value", partition=7, on_delivery=lambda error, _: errors.append(error))
-    producer.flush(10)
+    producer.flush(WAIT_S)
     assert errors[0] is not None
     assert errors[0].code() == KafkaError._UNKNOWN_PARTITION
 
@@ -199,24 +199,24 @@ def test_groups_and_their_offsets_in_the_admin_client(admin: AdminClient, server
     consumer.subscribe([name])
     read_confluent(consumer, 10)
     consumer.commit(asynchronous=False)
-    listed = {group.group_id: group for group in admin.list_consumer_groups().result(10).valid}
+    listed = {group.group_id: group for group in admin.list_consumer_groups().result(WAIT_S).valid}
     assert listed[name].state == ConsumerGroupState.STABLE
-    described = admin.describe_consumer_groups([name])[name].result(10)
+    described = admin.describe_consumer_groups([name])[name].result(WAIT_S)
     (member,) = described.members
     assert {p.partition for p in member.assignment.topic_partitions} == {0, 1}
     with pytest.raises(KafkaException) as refused:
-        admin.delete_consumer_groups([name])[name].result(10)
+        admin.delete_consumer_groups([name])[name].result(WAIT_S)
     assert refused.value.args[0].code() == KafkaError.NON_EMPTY_GROUP
     consumer.close()
     asked = ConsumerGroupTopicPartitions(name, [TopicPartition(name, 0)])
-    found = admin.list_consumer_group_offsets([asked])[name].result(10)
+    found = admin.list_consumer_group_offsets([asked])[name].result(WAIT_S)
     assert [p.offset for p in found.topic_partitions] == [10]
     wanted = ConsumerGroupTopicPartitions(name, [TopicPartition(name, 0, 2)])
-    admin.alter_consumer_group_offsets([wanted])[name].result(10)
-    found = admin.list_consumer_group_offsets([asked])[name].result(10)
+    admin.alter_consumer_group_offsets([wanted])[name].result(WAIT_S)
+    found = admin.list_consumer_group_offsets([asked])[name].result(WAIT_S)
     assert [p.offset for p in found.topic_partitions] == [2]
-    admin.delete_consumer_groups([name])[name].result(10)
-    assert name not in {group.group_id for group in admin.list_consumer_groups().result(10).valid}
+    admin.delete_consumer_groups([name])[name].result(WAIT_S)
+    assert name not in {group.group_id for group in admin.list_consumer_groups().result(WAIT_S).valid}
 
 
 def test_list_offsets_and_delete_records(admin: AdminClient, servers: str, name: str) -> None:
@@ -224,12 +224,12 @@ def test_list_offsets_and_delete_records(admin: AdminClient, servers: str, name:
     produce(servers, name, 10)
     partition = TopicPartition(name, 0)
     deleted = admin.delete_records([TopicPartition(name, 0, 4)])
-    assert next(iter(deleted.values())).result(10).low_watermark == 4
+    assert next(iter(deleted.values())).result(WAIT_S).low_watermark == 4
     specs = {"earliest": OffsetSpec.earliest(), "latest": OffsetSpec.latest(), "max": OffsetSpec.max_timestamp()}
     offsets = {}
     for what, spec in specs.items():
         response = admin.list_offsets({partition: spec}, isolation_level=IsolationLevel.READ_UNCOMMITTED)
-        offsets[what] = response[partition].result(10).offset
+        offsets[what] = response[partition].result(WAIT_S).offset
     assert offsets["earliest"] == 4
     assert offsets["latest"] == 10
     assert 4 <= offsets["max"] < 10

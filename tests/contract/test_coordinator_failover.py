@@ -10,6 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from contract.kafka_clients import NEVER_FENCED_ALIVE
+from harness.waiting import WAIT_S
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
@@ -62,7 +63,7 @@ def test_acked_commits_outlive_their_coordinators(name: str) -> None:
     with LocalCluster(brokers=3, controllers=1, controller_config=NEVER_FENCED_ALIVE) as cluster:
         servers = cluster.kafka_bootstrap_servers
         admin = AdminClient({"bootstrap.servers": servers})
-        admin.create_topics([NewTopic(name, 1, 3)])[name].result(30)
+        admin.create_topics([NewTopic(name, 1, 3)])[name].result(WAIT_S)
         committers = [Committer(servers, f"{name}-{number}", name) for number in range(2)]
         threads = [threading.Thread(target=committer.run) for committer in committers]
         for thread in threads:
@@ -91,7 +92,7 @@ def _coordinator(cluster: LocalCluster, group: str) -> int:
 def _await_progress(committers: list[Committer]) -> None:
     """Everyone has ten commits more acked."""
     goals = [committer.acked + 10 for committer in committers]
-    deadline_s = time.monotonic() + 60
+    deadline_s = time.monotonic() + WAIT_S
     while any(committer.acked < goal for committer, goal in zip(committers, goals, strict=True)):
         assert time.monotonic() < deadline_s, [(committer.acked, committer.tried) for committer in committers]
         time.sleep(0.05)

@@ -10,8 +10,9 @@ from typing import Final, Protocol
 import pytest
 from aiokafka import AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from contract.holding_proxy import HOST, SECONDS_MAX, HoldingProxy
+from contract.holding_proxy import HOST, HoldingProxy
 from contract.kafka_clients import create_topic, read_confluent
+from harness.waiting import WAIT_S
 from kafka import KafkaProducer
 from klamm.deploy.local import LocalCluster
 
@@ -33,26 +34,26 @@ class Transactional(Protocol):
 class Confluent:
     def __init__(self, servers: str, transactional_id: str) -> None:
         self._producer = Producer({"bootstrap.servers": servers, "transactional.id": transactional_id})
-        self._producer.init_transactions(SECONDS_MAX)
+        self._producer.init_transactions(WAIT_S)
         self.begin = self._producer.begin_transaction
 
     def send(self, topic: str, value: str) -> None:
         self._producer.produce(topic, value)
-        assert self._producer.flush(SECONDS_MAX) == 0
+        assert self._producer.flush(WAIT_S) == 0
 
     def commit(self) -> None:
         while True:
             try:
-                return self._producer.commit_transaction(SECONDS_MAX)
+                return self._producer.commit_transaction(WAIT_S)
             except KafkaException as failure:
                 if not failure.args[0].retriable():
                     raise
 
     def abort(self) -> None:
-        self._producer.abort_transaction(SECONDS_MAX)
+        self._producer.abort_transaction(WAIT_S)
 
     def close(self) -> None:
-        self._producer.flush(SECONDS_MAX)
+        self._producer.flush(WAIT_S)
 
 
 class KafkaPython:
@@ -65,7 +66,7 @@ class KafkaPython:
         self.close = self._producer.close
 
     def send(self, topic: str, value: str) -> None:
-        self._producer.send(topic, value.encode()).get(SECONDS_MAX)
+        self._producer.send(topic, value.encode()).get(WAIT_S)
 
 
 class AioKafka:

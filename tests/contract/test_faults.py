@@ -10,8 +10,9 @@ import os
 
 import pytest
 from confluent_kafka.admin import AdminClient
-from contract.client_load import SECONDS_MAX, Load
+from contract.client_load import Load
 from contract.kafka_clients import NEVER_FENCED_ALIVE
+from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
 ROUNDS = int(os.environ.get("KLAMM_CONTRACT_ROUNDS", "1"))
@@ -21,7 +22,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(120
 
 def coordinator_of(cluster: LocalCluster, group: str) -> int:
     admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap_servers})
-    node: int = admin.describe_consumer_groups([group])[group].result(30).coordinator.id
+    node: int = admin.describe_consumer_groups([group])[group].result(WAIT_S).coordinator.id
     return node
 
 
@@ -43,5 +44,5 @@ def test_brokers_are_killed_and_nobody_loses_anything() -> None:
                 cluster.kill(killed)
                 load.wait_for_progress()
                 cluster.start_node(killed)
-                cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=SECONDS_MAX, what="full ISRs")
+                cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S, what="full ISRs")
         load.stop_and_check()

@@ -13,7 +13,7 @@ from contract.kafka_clients import create_topic
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from contract.share_consumers import accept, configure_group, send, worker
 from harness.metadata_everywhere import wait_until_known_everywhere
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, WAIT_S, wait_for
 from klamm.client.admin import Admin
 from klamm.client.producer import Producer as KlammProducer
 from klamm.client.structs import ConfigResource, ConfigResourceType, NewTopic
@@ -101,12 +101,12 @@ def test_share_groups(tools: KafkaTools, three_servers: str, name: str) -> None:
         assert rows("--list", "--state") == [[name, "Stable"]]
         assert [row[-3:] for row in rows("--describe", "--members", *group)] == [["worker", "1", f"{name}:0"]]
         assert [row[-2:] for row in rows("--describe", "--state", *group)] == [["Stable", "1"]]
-    wait_for(is_empty)
+    wait_for(is_empty, timeout_s=PROMPT_S)
     assert rows(*reset) == [[name, name, "0", "0"]]
     assert start_and_lag() == [["0", "15"]]
     with closing(worker(three_servers, name)) as member:
         assert accept(member, 15) == list(range(15))
-    wait_for(is_empty)
+    wait_for(is_empty, timeout_s=PROMPT_S)
     assert rows("--delete-offsets", *group, "--topic", name) == [[name, "Successful"]]
     assert start_and_lag() == []
     assert rows("--delete", *group) == []
@@ -154,12 +154,12 @@ def test_a_reassignment_is_executed_throttled_and_verified(
         wait_until_known_everywhere(plain_cluster)
         for _ in range(10):
             for sent in [producer.send(topic, b"x" * 10_000) for topic in (name, free)]:
-                sent.get(20)
+                sent.get(WAIT_S)
         started = tools.run("kafka-reassign-partitions", *at, "--execute", "--throttle", "100")
         assert "throttle limit was set to 100 B/s" in started and "Successfully started" in started
         admin.alter_partition_reassignments({(free, 0): [2, 3]})
         plain_cluster.wait_until(lambda: _replicas(plain_cluster, free) == [2, 3], what=f"{free}-0 to be moved")
-        producer.send(name, b"written while it moves").get(20)
+        producer.send(name, b"written while it moves").get(WAIT_S)
         assert 1 in _replicas(plain_cluster, name)
         faster = tools.run("kafka-reassign-partitions", *at, "--execute", "--additional", "--throttle", "100000000")
         assert "Successfully started" in faster
@@ -222,11 +222,11 @@ def test_dump_log_reads_our_segments(tools: KafkaTools, one_broker: LocalCluster
     servers = one_broker.kafka_bootstrap_servers
     create_topic(servers, name, **{"segment.bytes": "1048576"})
     producer = Producer({"bootstrap.servers": servers, "transactional.id": name, "batch.num.messages": 100})
-    producer.init_transactions(30)
+    producer.init_transactions(WAIT_S)
     producer.begin_transaction()
     for number in range(15_000):
         producer.produce(name, b"%0100d" % number, key=b"key %d" % number)
-    producer.commit_transaction(30)
+    producer.commit_transaction(WAIT_S)
     consumer = Consumer({"bootstrap.servers": servers, "group.id": name})
     consumer.commit(offsets=[TopicPartition(name, 0, 7)], asynchronous=False)
     consumer.close()
@@ -266,11 +266,11 @@ def test_transactions_of_kip_890_and_the_tool_that_finds_and_ends_hanging_ones(
     perf = ("--producer-props", f"bootstrap.servers={servers}", "--transactional-id", f"{name}-perf")
     assert "500 records sent" in tools.run("kafka-producer-perf-test", *load, *perf, "--transaction-duration-ms", "50")
     hanging = Producer({"bootstrap.servers": servers, "transactional.id": name})
-    hanging.init_transactions(30)
+    hanging.init_transactions(WAIT_S)
     hanging.begin_transaction()
     offsets: list[int] = []
     hanging.produce(name, "hanging", on_delivery=lambda _, message: offsets.append(message.offset()))
-    assert hanging.flush(30) == 0
+    assert hanging.flush(WAIT_S) == 0
     partition = ("--topic", name, "--partition", "0")
     listed = tools.run("kafka-transactions", *at, "list")
     states = {line.split()[0]: line.split()[-1] for line in listed.splitlines() if line.startswith(name)}
@@ -280,13 +280,13 @@ def test_transactions_of_kip_890_and_the_tool_that_finds_and_ends_hanging_ones(
     settings = {"bootstrap.servers": servers, "group.id": name, "enable.partition.eof": True}
     with closing(Consumer({**settings, "isolation.level": "read_committed"})) as reader:
         reader.assign([TopicPartition(name, 0, offsets[0])])
-        end = reader.poll(30)
+        end = reader.poll(WAIT_S)
         assert end is not None and end.error().code() == KafkaError._PARTITION_EOF, "it is open"
         tools.run("kafka-transactions", *at, "abort", *partition, "--start-offset", str(offsets[0]))
         producer = Producer({"bootstrap.servers": servers})
         producer.produce(name, "after")
-        assert producer.flush(30) == 0
-        after = reader.poll(30)
+        assert producer.flush(WAIT_S) == 0
+        after = reader.poll(PROMPT_S)
         assert after is not None and after.value() == b"after"
     consume = (*at, *partition, "--from-beginning", "--isolation-level", "read_committed", "--max-messages", "501")
     read = tools.run("kafka-console-consumer", *consume, "--timeout-ms", "20000").splitlines()

@@ -9,6 +9,7 @@ import sys
 import pytest
 from contract.kafka_clients import create_topic
 from harness.metadata_everywhere import wait_until_known_everywhere
+from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
@@ -21,7 +22,7 @@ def run(module: str, servers: str, *arguments: str, given: str | None = None, co
         input=given,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=WAIT_S,
         check=False,
     )
     assert done.returncode == code, done.stderr
@@ -66,7 +67,7 @@ def test_produce_and_consume(three_servers: str, name: str) -> None:
         assert [consumed.stdout.readline().strip() for _ in range(2)] == ["first", "second"]
     finally:
         consumed.terminate()
-        consumed.wait(20)
+        consumed.wait(WAIT_S)
         consumed.stdout.close()
     groups = json.dumps(admin(three_servers, "groups", "list"))
     assert name in groups

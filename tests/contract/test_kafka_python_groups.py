@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 from contract.kafka_clients import create_topic, poll_all_until, read
+from harness.waiting import PROMPT_MS
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
@@ -87,7 +88,7 @@ def test_static_member_comes_back_without_a_rebalance(members: Members, servers:
     again = members.join(group_instance_id="one")
     # In one poll: kafka-python throws away a join that is answered between two, and a leader's second join rebalances.
     produce_to_both(servers, name, b"1")
-    assert again.poll(timeout_ms=30_000)
+    assert again.poll(timeout_ms=PROMPT_MS)
     assert again.assignment() == had
     assert generation(again) == before
     assert generation(second) == before

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from contract.kafka_tools import SERVER, KafkaTools, NoKafkaToolsError, compiled
+from harness.waiting import WAIT_S
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROUP_SETTINGS, KAFKA_TOPIC_SETTINGS
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, validate
 from klamm.deploy.node.config import CombinedConfig
@@ -29,7 +30,7 @@ def test_the_names_are_kafkas_and_its_defaults_are_accepted() -> None:
     except NoKafkaToolsError as error:
         pytest.skip(str(error))
     defaults: dict[str, dict[str, str | None]] = {}
-    for line in subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines():
+    for line in subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=True).stdout.splitlines():
         owner, name, *default = line.split(" ", 2)
         defaults.setdefault(owner, {})[name] = default[0] if default else None
     assert {owner: set(names) for owner, names in defaults.items()} == {

@@ -23,6 +23,7 @@ from contract.kafka_tools import STREAMS, KafkaTools, NoKafkaToolsError, compile
 from harness.klamm_command import run_klamm
 from harness.librdkafka import FREQUENT_METADATA
 from harness.samples import run_shell, sample
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
@@ -36,7 +37,6 @@ pytestmark = [
 WORD_COUNT = STREAMS / "WordCount.java"
 LINES = 300
 WORDS = 10
-SECONDS_MAX = 90.0
 GROUP = "word-count"
 SHORT_SESSIONS = {
     "group.streams.session.timeout.ms": 5_000,
@@ -72,7 +72,7 @@ def send_lines(settings: dict[str, Any], first: int) -> None:
     producer = Producer(settings | {"enable.idempotence": True})
     for number in range(first, first + LINES):
         producer.produce("lines", " ".join(f"word{word}" for word in range(WORDS)), key=str(number))
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
 
 
 class Counts:
@@ -114,7 +114,7 @@ def test_a_word_count_counts_each_line_once_while_it_and_a_broker_are_killed(
         counts = Counts(settings)
         send_lines(settings, 0)
         with running(command, log):
-            cluster.wait_until(counts.read, timeout_s=SECONDS_MAX, what="the first counts")
+            cluster.wait_until(counts.read, timeout_s=WAIT_S, what="the first counts")
             send_lines(settings, LINES)
             killed = cluster.leader_of("counts") or 1
             cluster.kill(killed)
@@ -122,7 +122,7 @@ def test_a_word_count_counts_each_line_once_while_it_and_a_broker_are_killed(
             cluster.start_node(killed)
             send_lines(settings, 2 * LINES)
             wanted = 3 * LINES * WORDS
-            cluster.wait_until(lambda: counts.read() >= wanted, timeout_s=SECONDS_MAX, what="a count for each word")
+            cluster.wait_until(lambda: counts.read() >= wanted, timeout_s=WAIT_S, what="a count for each word")
         counts.close()
     counts.assert_each_once(3 * LINES)
 
@@ -181,14 +181,14 @@ def test_in_a_streams_group_a_standby_takes_over_from_a_killed_instance_and_coun
         send_lines(settings, 0)
         with running(instance(word_count, cluster, tmp_path / "left", 7001), tmp_path / "left.log"):
             with running(instance(word_count, cluster, tmp_path / "killed", 7002), tmp_path / "killed.log"):
-                cluster.wait_until(counts.read, timeout_s=SECONDS_MAX, what="the first counts")
-                cluster.wait_until(lambda: is_stable(2), timeout_s=SECONDS_MAX, what="two tasks for each instance")
+                cluster.wait_until(counts.read, timeout_s=WAIT_S, what="the first counts")
+                cluster.wait_until(lambda: is_stable(2), timeout_s=WAIT_S, what="two tasks for each instance")
                 members = tool("--describe", "--group", GROUP, "--members")
                 assert len(re.findall(r"ACTIVE: 0:\[\d\]; 1:\[\d\];\s+STANDBY: 1:\[\d\];", members)) == 2, members
                 send_lines(settings, LINES)
             send_lines(settings, 2 * LINES)
             wanted = 3 * LINES * WORDS
-            cluster.wait_until(lambda: counts.read() >= wanted, timeout_s=SECONDS_MAX, what="a count for each word")
+            cluster.wait_until(lambda: counts.read() >= wanted, timeout_s=WAIT_S, what="a count for each word")
             assert is_stable(1)
             assert re.search(rf"{GROUP}\s+Stable", tool("--list", "--state"))
             assert re.search(rf"{GROUP}\s+lines\s+1\s+0\b", tool("--describe", "--group", GROUP))

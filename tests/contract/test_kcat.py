@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from contract.kafka_clients import create_topic
+from harness.waiting import WAIT_S
 
 pytestmark = [
     pytest.mark.integration,
@@ -17,7 +18,7 @@ pytestmark = [
 
 def kcat(servers: str, *arguments: str, given: str = "") -> str:
     done = subprocess.run(
-        ["kcat", "-b", servers, *arguments], input=given, capture_output=True, text=True, timeout=40, check=False
+        ["kcat", "-b", servers, *arguments], input=given, capture_output=True, text=True, timeout=WAIT_S, check=False
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -50,7 +51,7 @@ def test_batches_are_compressed(servers: str, name: str, codec: str) -> None:
     """Older librdkafka sends them uncompressed, silently, if Produce is not served from version 0 on."""
     create_topic(servers, name, 1)
     command = ["kcat", "-b", servers, "-P", "-t", name, "-z", codec, "-X", "debug=msg"]
-    done = subprocess.run(command, input="value\n" * 500, capture_output=True, text=True, timeout=40, check=False)
+    done = subprocess.run(command, input="value\n" * 500, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert done.returncode == 0, done.stderr
     assert f"{codec} compressed" in done.stderr or f", {codec})" in done.stderr, done.stderr
     assert "not compressing" not in done.stderr

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from contract.confluent_consumers import PolledConsumer
 from harness.klamm_command import klamm
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, wait_for
 from klamm.client import Admin, NewTopic, NonEmptyGroupError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
@@ -28,7 +28,7 @@ def test_a_group_of_librdkafka_is_described_with_its_lag_and_reset_once_it_is_em
             plain_cluster.kafka_bootstrap_servers, name, [name], group_protocol=protocol, client_id="app", **settings
         )
         with reader:
-            wait_for(lambda: len(reader.values) == 20, timeout_s=30)
+            wait_for(lambda: len(reader.values) == 20)
             group = admin.describe_consumer_groups([name])[name]
             assert (group.state, group.type) == ("Stable", protocol)
             [member] = group.members
@@ -37,7 +37,7 @@ def test_a_group_of_librdkafka_is_described_with_its_lag_and_reset_once_it_is_em
             with pytest.raises(NonEmptyGroupError):
                 admin.alter_consumer_group_offsets(name, {TopicPartition(name, 0): 0})
             assert (name, protocol) in [(listed.group_id, listed.type) for listed in admin.list_consumer_groups()]
-        wait_for(lambda: admin.describe_consumer_groups([name])[name].state == "Empty", timeout_s=30)
+        wait_for(lambda: admin.describe_consumer_groups([name])[name].state == "Empty", timeout_s=PROMPT_S)
         committed = admin.list_consumer_group_offsets(name)
         assert {partition: entry.offset for partition, entry in committed.items()} == {
             TopicPartition(name, 0): 10,
@@ -50,7 +50,7 @@ def test_a_group_of_librdkafka_is_described_with_its_lag_and_reset_once_it_is_em
         assert reset.exit_code == 0, reset.output
         assert admin.list_consumer_group_offsets(name)[TopicPartition(name, 1)] == OffsetAndMetadata(6)
         with PolledConsumer(plain_cluster.kafka_bootstrap_servers, name, [name], group_protocol=protocol) as again:
-            wait_for(lambda: len(again.values) == 8, timeout_s=30)
-        wait_for(lambda: admin.describe_consumer_groups([name])[name].state == "Empty", timeout_s=30)
+            wait_for(lambda: len(again.values) == 8)
+        wait_for(lambda: admin.describe_consumer_groups([name])[name].state == "Empty", timeout_s=PROMPT_S)
         assert klamm("groups", "delete", name, *servers).exit_code == 0
         assert name not in [listed.group_id for listed in admin.list_consumer_groups()]

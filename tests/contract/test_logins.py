@@ -28,7 +28,7 @@ from harness.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness.kafka_client import KafkaClient
 from harness.klamm_command import run_klamm
 from harness.samples import sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer, KafkaProducer
 from klamm import client as klamm_client
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
@@ -42,7 +42,6 @@ pytestmark = pytest.mark.integration
 
 USER, PASSWORD = "ann", "s,e=c r\u00e9t"
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
-CALL_SECONDS = 20.0
 LIFETIME_MS = 2000
 """Of logins by SCRAM-SHA-256. Shorter ones could not be renewed in time: clients may do so once a second."""
 
@@ -137,7 +136,7 @@ def _add_user(cluster: LocalCluster, tls: ssl.SSLContext) -> None:
             credential = ScramCredential.of_password(USER, mechanism, PASSWORD, b"salt")
             change = AlterScramCredentialsCommand(upsertions=[credential.to_message()])
             command = Command(request_id=uuid.uuid4().bytes, alter_scram_credentials=change)
-            response = ControllerStub(channel).Submit(command, timeout=CALL_SECONDS)
+            response = ControllerStub(channel).Submit(command, timeout=WAIT_S)
             assert [each.error_code for each in response.alter_scram_credentials.users] == [0], response
     cluster.wait_until(lambda: asyncio.run(_can_log_in(cluster, tls)), what=f"user {USER} at the broker")
 
@@ -154,7 +153,7 @@ async def _can_log_in(cluster: LocalCluster, tls: ssl.SSLContext) -> bool:
 def test_kafka_python(broker: SecureBroker, name: str, mechanism: str) -> None:
     config = {**broker.of_kafka_python(mechanism), "ssl_cafile": str(broker.authority)}
     producer = KafkaProducer(**config)
-    sent = producer.send(name, b"1").get(timeout=CALL_SECONDS)
+    sent = producer.send(name, b"1").get(timeout=WAIT_S)
     producer.close()
     assert sent.offset == 0
     consumer = KafkaConsumer(name, auto_offset_reset="earliest", group_id=name, **config)
@@ -168,10 +167,10 @@ def test_aiokafka(broker: SecureBroker, name: str, mechanism: str) -> None:
 
     async def main() -> None:
         config = {**broker.of_kafka_python(mechanism), "ssl_context": tls}
-        async with asyncio.timeout(CALL_SECONDS), AIOKafkaProducer(**config) as producer:
+        async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**config) as producer:
             assert (await producer.send_and_wait(name, b"1")).offset == 0
         async with (
-            asyncio.timeout(CALL_SECONDS),
+            asyncio.timeout(WAIT_S),
             AIOKafkaConsumer(name, auto_offset_reset="earliest", group_id=name, **config) as consumer,
         ):
             assert (await consumer.getone()).value == b"1"
@@ -185,7 +184,7 @@ def test_confluent_kafka(broker: SecureBroker, name: str, mechanism: str) -> Non
     errors: list[KafkaError] = []
     producer = Producer(config | {"error_cb": errors.append})
     producer.produce(name, b"1")
-    assert producer.flush(CALL_SECONDS) == 0 and not errors
+    assert producer.flush(WAIT_S) == 0 and not errors
     consumer = Consumer(config | {"group.id": name, "auto.offset.reset": "earliest"})
     consumer.subscribe([name])
     assert [message.value() for message in read_confluent(consumer, 1)] == [b"1"]
@@ -199,7 +198,7 @@ def test_a_login_is_renewed_on_the_same_connection(broker: SecureBroker, name: s
     end = time.monotonic() + 2.2 * LIFETIME_MS / 1000
     while time.monotonic() < end:
         producer.produce(name, b"1")
-        assert producer.flush(CALL_SECONDS) == 0
+        assert producer.flush(WAIT_S) == 0
         time.sleep(0.01)
     assert not errors
 
@@ -217,14 +216,14 @@ def test_tokens_of_an_identity_provider(broker: SecureBroker, name: str) -> None
             return token
 
     producer = KafkaProducer(sasl_oauth_token_provider=Provider(), ssl_cafile=str(broker.authority), **config)
-    assert producer.send(name, b"0").get(timeout=CALL_SECONDS).offset == 0
+    assert producer.send(name, b"0").get(timeout=WAIT_S).offset == 0
     producer.close()
     tls = ssl.create_default_context(cafile=str(broker.authority))
 
     async def main() -> None:
         provider = AsyncProvider()
         async with AIOKafkaProducer(sasl_oauth_token_provider=provider, ssl_context=tls, **config) as producer:
-            assert (await asyncio.wait_for(producer.send_and_wait(name, b"1"), CALL_SECONDS)).offset == 1
+            assert (await asyncio.wait_for(producer.send_and_wait(name, b"1"), WAIT_S)).offset == 1
 
     asyncio.run(main())
     confluent = {key: value for key, value in broker.of_librdkafka("OAUTHBEARER").items() if "user" not in key}
@@ -247,11 +246,11 @@ def test_kcat(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     config = broker.of_librdkafka("SCRAM-SHA-512")
     path.write_text("".join(f"{key}={value}\n" for key, value in config.items()), encoding="utf-8")
     admin = AdminClient(config)
-    admin.create_topics([NewTopic(name, 1)], operation_timeout=CALL_SECONDS)[name].result(CALL_SECONDS)
+    admin.create_topics([NewTopic(name, 1)], operation_timeout=20)[name].result(WAIT_S)
     options = ["kcat", "-F", str(path), "-t", name]
-    sent = subprocess.run([*options, "-P"], input=b"1\n", capture_output=True, timeout=CALL_SECONDS)
+    sent = subprocess.run([*options, "-P"], input=b"1\n", capture_output=True, timeout=WAIT_S)
     assert not sent.returncode, sent.stderr
-    read = subprocess.run([*options, "-C", "-e", "-q"], check=True, capture_output=True, timeout=CALL_SECONDS)
+    read = subprocess.run([*options, "-C", "-e", "-q"], check=True, capture_output=True, timeout=WAIT_S)
     assert read.stdout == b"1\n"
 
 
@@ -289,7 +288,7 @@ def test_klamms_own_clients(broker: SecureBroker, name: str, mechanism: str) -> 
         "ssl_cafile": str(broker.authority),
     }
     with klamm_client.Producer(**config) as producer:
-        assert producer.send(name, b"1").get(timeout=CALL_SECONDS).offset == 0
+        assert producer.send(name, b"1").get(timeout=WAIT_S).offset == 0
     with klamm_client.Consumer(name, auto_offset_reset="earliest", group_id=name, **config) as consumer:
         assert next(consumer).value == b"1"
 
@@ -300,11 +299,11 @@ def test_the_programs_of_the_documentation(broker: SecureBroker, name: str) -> N
     exec(sample("logins-sdk", own | {"kafka-1.example.org:9192": broker.grpc_servers}), made)
     exec(sample("logins-clients", own | {"kafka-1.example.org:9094": broker.servers}), made)
     for offset, producer in enumerate((made["producer"], made["with_kafka_python"])):
-        assert producer.send(name, b"1", partition=0).get(timeout=CALL_SECONDS).offset == offset
+        assert producer.send(name, b"1", partition=0).get(timeout=WAIT_S).offset == offset
         producer.close()
     errors: list[KafkaError | None] = []
     made["with_confluent_kafka"].produce(name, b"1", on_delivery=lambda error, _: errors.append(error))
-    assert made.pop("with_confluent_kafka").flush(CALL_SECONDS) == 0 and errors == [None]
+    assert made.pop("with_confluent_kafka").flush(WAIT_S) == 0 and errors == [None]
 
 
 def test_the_command_line_logs_in_with_a_file(broker: SecureBroker, name: str, tmp_path: Path) -> None:

@@ -16,9 +16,9 @@ from benchmarks.apache_kafka import ApacheKafka
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 from contract.kafka_tools import NoKafkaToolsError
 from harness.klamm_command import KLAMM
-from harness.migration import COMPACTS_AT_ONCE, WAIT_S, KafkaSide, migrate
+from harness.migration import COMPACTS_AT_ONCE, KafkaSide, migrate
 from harness.samples import run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, ConfigResource, NewTopic, Producer, ShareConsumer, TopicPartition
 from klamm.client.queue_settings import COPY_RECORD
 from klamm.deploy.local import LocalCluster
@@ -250,7 +250,7 @@ def test_a_missed_tombstone_stops_only_its_topic_until_it_is_copied_again(
         return b"gone" not in {each[2] for each in source.read(name)} and source.read(kept)[0][0] > 0
 
     producer = source.producer()
-    wait_for(is_compacted, timeout_s=WAIT_S)
+    wait_for(is_compacted)
     assert f"--again {name}" in run("copy", "--once", exit_code=1).stderr
     assert states(run) == {name: "stopped", kept: "no copier"}
     run("promote", exit_code=1)
@@ -296,7 +296,7 @@ def test_a_standby_follows_and_takes_over_with_its_queues(
         theirs.ensure_queue(name, partitions=1, dead_letter_topic=f"dlq.{name}")
         producer.send(name, b"done").get()
         with ShareConsumer(name, group_id=name, **servers) as jobs:
-            job = jobs.poll(1000 * WAIT_S)
+            job = jobs.poll(WAIT_MS)
             assert job is not None
             job.accept().get()
         producer.send(name, b"later", delay=3600).get()

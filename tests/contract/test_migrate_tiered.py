@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from benchmarks.apache_kafka import ApacheKafka, tiered_storage
 from contract.kafka_tools import NoKafkaToolsError
-from harness.migration import WAIT_S, KafkaSide, migrate
+from harness.migration import KafkaSide, migrate
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import TopicPartition
@@ -38,7 +38,7 @@ def wait_for_history(servers: str, topic: str) -> None:
     """Waits until only the bucket has most of the records."""
     partition = TopicPartition(topic, 0)
     with closing(Source(ClientSettings.at(servers, {}))) as cluster:
-        wait_for(lambda: len(cluster.history_offsets([partition])[partition]) >= RECORDS - 20, timeout_s=WAIT_S)
+        wait_for(lambda: len(cluster.history_offsets([partition])[partition]) >= RECORDS - 20)
 
 
 @pytest.fixture(scope="module", params=["klamm", "kafka"])

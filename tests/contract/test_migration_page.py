@@ -15,6 +15,7 @@ from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from harness.klamm_command import KLAMM
 from harness.migration import KafkaSide
 from harness.samples import run_shell, sample
+from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer
 from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
@@ -110,7 +111,7 @@ def test_the_page(tmp_path: Path) -> None:
         run_shell("until klamm migrate status | grep -q 'caught up  *0'; do sleep 1; done", tmp_path, variables)
         run_shell(sample("migration-check") + sample("migration-promote"), tmp_path, variables)
         copier.terminate()
-        assert copier.wait(60) == 0
+        assert copier.wait(WAIT_S) == 0
 
         with Consumer(
             "orders", group_id="billing", auto_offset_reset="none", **new.client_settings("klamm")

@@ -16,7 +16,7 @@ import pytest
 from contract.confluent_consumers import Partition, PolledConsumer, shared_out
 from contract.kafka_clients import poll_patiently
 from harness.metadata_everywhere import wait_until_known_everywhere
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 from kafka.coordinator.assignors.range import RangePartitionAssignor
@@ -27,7 +27,6 @@ from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
-TIMEOUT_S = 40.0
 PARTITIONS = 6
 THEIR_ASSIGNORS = {
     "range": RangePartitionAssignor,
@@ -67,7 +66,7 @@ class PythonMember:
 
     def close(self) -> None:
         self._ends.set()
-        self._thread.join(30)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
         assert self.failure is None, self.failure
 
@@ -128,7 +127,7 @@ def produce(cluster: LocalCluster, topic: str, values: list[bytes]) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for number, value in enumerate(values):
             producer.send(topic, value, partition=number % PARTITIONS)
-        producer.flush(30)
+        producer.flush(WAIT_S)
 
 
 @pytest.mark.parametrize(
@@ -158,18 +157,16 @@ def test_one_group_holds_members_of_three_libraries(
         members: list[Any] = []
         for library in libraries:
             members.append(stack.enter_context(mixed.start(library)))
-            wait_for(lambda: shared_out(members, partitions), timeout_s=TIMEOUT_S)
+            wait_for(lambda: shared_out(members, partitions))
         leader = members[0]
         more = [b"more %d" % number for number in range(60)]
         produce(plain_cluster, name, more)
-        wait_for(
-            lambda: set(values + more) <= set(sum((one.values for one in members), Counter())), timeout_s=TIMEOUT_S
-        )
+        wait_for(lambda: set(values + more) <= set(sum((one.values for one in members), Counter())))
         leader.close()
-        wait_for(lambda: shared_out(members[1:], partitions), timeout_s=TIMEOUT_S)
+        wait_for(lambda: shared_out(members[1:], partitions))
         last = [b"last %d" % number for number in range(60)]
         produce(plain_cluster, name, last)
-        wait_for(lambda: set(last) <= set(sum((one.values for one in members[1:]), Counter())), timeout_s=TIMEOUT_S)
+        wait_for(lambda: set(last) <= set(sum((one.values for one in members[1:]), Counter())))
     if strategy == "cooperative-sticky":
         # What moved away before the end: a member gives up no more than the others lacked, and all of it at its close.
         assert len(mixed.revocations.revoked) <= PARTITIONS + 4, mixed.revocations.revoked

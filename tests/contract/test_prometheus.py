@@ -21,7 +21,7 @@ import pytest
 import yaml
 from harness.free_ports import free_range
 from harness.samples import sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer, KafkaProducer
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
@@ -114,7 +114,7 @@ class Prometheus:
             left[:] = [expression for expression in left if not self.finds(expression)]
             return not left
 
-        poll(found_all, deadline=time.monotonic() + 30)
+        poll(found_all, deadline=time.monotonic() + WAIT_S)
         return left
 
 
@@ -150,7 +150,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
                 except OSError:
                     return False
 
-            cluster.wait_until(has_rates, what="Prometheus has read the metrics twice", timeout_s=60)
+            cluster.wait_until(has_rates, what="Prometheus has read the metrics twice", timeout_s=WAIT_S)
             yield prometheus
         finally:
             ended.set()

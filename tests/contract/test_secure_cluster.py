@@ -18,7 +18,7 @@ from contract.kafka_clients import read, read_confluent
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from harness.librdkafka import FREQUENT_METADATA
 from harness.samples import sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import TopicAuthorizationFailedError
 from klamm import client as klamm_client
@@ -32,8 +32,6 @@ from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
 
-CALL_SECONDS = 20.0
-
 
 @pytest.fixture
 def allowed(secure_cluster: LocalCluster, name: str) -> str:
@@ -46,7 +44,7 @@ def allowed(secure_cluster: LocalCluster, name: str) -> str:
 def test_kafka_python(secure_cluster: LocalCluster, allowed: str) -> None:
     settings = secure_cluster.client_settings("kafka-python")
     producer = KafkaProducer(**settings)
-    assert producer.send(allowed, b"1").get(timeout=CALL_SECONDS).offset == 0
+    assert producer.send(allowed, b"1").get(timeout=WAIT_S).offset == 0
     producer.close()
     consumer = KafkaConsumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings)
     assert [record.value for record in read(consumer, 1)] == [b"1"]
@@ -57,7 +55,7 @@ def test_confluent_kafka(secure_cluster: LocalCluster, allowed: str) -> None:
     settings = secure_cluster.client_settings("confluent-kafka")
     producer = Producer(settings)
     producer.produce(allowed, b"1")
-    assert producer.flush(CALL_SECONDS) == 0
+    assert producer.flush(WAIT_S) == 0
     consumer = Consumer(settings | FREQUENT_METADATA | {"group.id": allowed, "auto.offset.reset": "earliest"})
     consumer.subscribe([allowed])
     assert [message.value() for message in read_confluent(consumer, 1)] == [b"1"]
@@ -68,10 +66,10 @@ def test_aiokafka(secure_cluster: LocalCluster, allowed: str) -> None:
     settings = secure_cluster.client_settings("aiokafka")
 
     async def main() -> None:
-        async with asyncio.timeout(CALL_SECONDS), AIOKafkaProducer(**settings) as producer:
+        async with asyncio.timeout(WAIT_S), AIOKafkaProducer(**settings) as producer:
             assert (await producer.send_and_wait(allowed, b"1")).offset == 0
         consumer = AIOKafkaConsumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings)
-        async with asyncio.timeout(CALL_SECONDS), consumer:
+        async with asyncio.timeout(WAIT_S), consumer:
             assert (await consumer.getone()).value == b"1"
 
     asyncio.run(main())
@@ -95,7 +93,7 @@ def test_java(secure_cluster: LocalCluster, allowed: str) -> None:
 def test_klamms_own_clients(secure_cluster: LocalCluster, allowed: str) -> None:
     settings = secure_cluster.client_settings("klamm")
     with klamm_client.Producer(**settings) as producer:
-        assert producer.send(allowed, b"1").get(timeout=CALL_SECONDS).offset == 0
+        assert producer.send(allowed, b"1").get(timeout=WAIT_S).offset == 0
     with klamm_client.Consumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings) as consumer:
         assert next(consumer).value == b"1"
 
@@ -108,13 +106,13 @@ def test_nobody_writes_to_a_topic_that_is_only_readable(secure_cluster: LocalClu
         admin.create_topics([klamm_client.NewTopic(name, 1)])
     producer = KafkaProducer(**secure_cluster.client_settings("kafka-python"))
     with pytest.raises(TopicAuthorizationFailedError):
-        producer.send(name, b"1").get(timeout=CALL_SECONDS)
+        producer.send(name, b"1").get(timeout=WAIT_S)
     producer.close()
     with (
         klamm_client.Producer(**secure_cluster.client_settings("klamm")) as own,
         pytest.raises(KlammTopicAuthorizationFailedError),
     ):
-        own.send(name, b"1").get(timeout=CALL_SECONDS)
+        own.send(name, b"1").get(timeout=WAIT_S)
 
 
 def test_the_program_on_the_page_about_tests(secure_cluster: LocalCluster) -> None:
@@ -141,7 +139,7 @@ def failed_logins(cluster: LocalCluster, listener: str) -> float:
     """At all brokers, by their metrics."""
     pattern, found = rf'_failed_authentication_total{{listener="{listener}".*}} (\S+)', []
     for url in cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=CALL_SECONDS) as response:
+        with urllib.request.urlopen(url, timeout=WAIT_S) as response:
             found += re.findall(pattern, response.read().decode())
     assert len(found) == 3
     return sum(map(float, found))
@@ -156,7 +154,7 @@ def test_a_new_user_with_another_mechanism(secure_cluster: LocalCluster, name: s
     outcomes: list[Any] = []
     producer = Producer(settings)
     producer.produce(name, b"1", on_delivery=lambda error, _: outcomes.append(error))
-    assert producer.flush(CALL_SECONDS) == 0 and outcomes == [None]
+    assert producer.flush(WAIT_S) == 0 and outcomes == [None]
 
 
 def test_nothing_is_open_to_those_without_a_login(secure_cluster: LocalCluster) -> None:
@@ -175,10 +173,10 @@ def test_nothing_is_open_to_those_without_a_login(secure_cluster: LocalCluster) 
     credentials = grpc.ssl_channel_credentials(authority.read_bytes())
     with grpc.secure_channel(layout.brokers[0].address, credentials) as channel:
         with pytest.raises(grpc.RpcError, match=r"log in first: .*set security_protocol"):
-            BrokerStub(channel).GetMetadata(broker_pb2.MetadataRequest(all_topics=True), timeout=CALL_SECONDS)
+            BrokerStub(channel).GetMetadata(broker_pb2.MetadataRequest(all_topics=True), timeout=WAIT_S)
         reflect = channel.stream_stream("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
         with pytest.raises(grpc.RpcError, match="log in first"):
-            next(reflect(iter([b""]), timeout=CALL_SECONDS))
+            next(reflect(iter([b""]), timeout=WAIT_S))
 
 
 def test_only_their_owner_can_read_the_secrets(secure_cluster: LocalCluster) -> None:

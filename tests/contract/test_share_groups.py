@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from contract.kafka_clients import create_topic
-from contract.share_consumers import SECONDS_MAX, accept, configure_group, decide, next_records, number_of, send, worker
-from harness.waiting import wait_for
+from contract.share_consumers import accept, configure_group, decide, next_records, number_of, send, worker
+from harness.waiting import WAIT_S, wait_for
 from klamm.client.admin import Admin
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import GroupIdNotFoundError
@@ -112,7 +112,7 @@ def test_accepts_outlive_a_killed_leader(plain_cluster: LocalCluster, three_serv
         try:
             for message in held:
                 consumer.acknowledge(message, AcknowledgeType.ACCEPT)
-            assert None not in consumer.commit_sync(SECONDS_MAX).values()
+            assert None not in consumer.commit_sync(WAIT_S).values()
             assert accept(consumer, 6) == [4, 5, 6, 7, 8, 9]
         finally:
             plain_cluster.start_node(leader)

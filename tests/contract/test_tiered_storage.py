@@ -41,7 +41,7 @@ from harness.raw_client import served_offsets
 from harness.record_batches import YESTERDAY_MS, record_batch
 from harness.s3_servers import running
 from harness.slow_proxy import slow_proxy
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ErrorCode
@@ -226,16 +226,16 @@ def test_aborted_records_stay_hidden(topic: Topic) -> None:
     producers = [Producer({"bootstrap.servers": topic.servers, "transactional.id": topic.name + it}) for it in "ab"]
     long, short = producers
     for each in producers:
-        each.init_transactions(60)
+        each.init_transactions(WAIT_S)
     long.begin_transaction()  # it spans all objects, and its marker is on the disk
     for first in range(0, 360, 30):
         short.begin_transaction()
         long.produce(topic.name, b"-1")
         for number in range(first, first + 30):
             short.produce(topic.name, value_of(number))
-        assert [each.flush(30) for each in producers] == [0, 0]
+        assert [each.flush(WAIT_S) for each in producers] == [0, 0]
         (short.abort_transaction if first % 60 else short.commit_transaction)(30)
-    long.abort_transaction(30)
+    long.abort_transaction(WAIT_S)
     topic.await_offset(EARLIEST_LOCAL, 250)
     committed = [number for number in range(360) if number % 60 < 30]
     for fetch_bytes in (1, 1 << 20):
@@ -247,7 +247,7 @@ def test_aborted_records_stay_hidden(topic: Topic) -> None:
 def test_added_partitions_are_tiered_and_one_consumer_reads_them_all(topic: Topic) -> None:
     topic.create({**TIERED, "local.retention.ms": "100"})
     admin = AdminClient({"bootstrap.servers": topic.servers})
-    admin.create_partitions([NewPartitions(topic.name, 20)])[topic.name].result(30)
+    admin.create_partitions([NewPartitions(topic.name, 20)])[topic.name].result(WAIT_S)
     for partition in range(20):
         topic.write(2 * BATCH, partition)
     for partition in range(20):
@@ -354,7 +354,7 @@ def test_while_copying_pauses_the_history_stays(system: System, topic: Topic, pa
 @full
 def test_a_topic_that_is_created_again_has_no_history(topic: Topic) -> None:
     admin = AdminClient({"bootstrap.servers": with_history(topic).servers})
-    admin.delete_topics([topic.name])[topic.name].result(30)
+    admin.delete_topics([topic.name])[topic.name].result(WAIT_S)
     wait_for(lambda: not topic.disk_bytes())
     assert topic.create().write(0).offsets(*EDGES) == [0, 0, -1, -1, 0]
     topic.produce(bytes(record_batch([b"-1"] * BATCH, timestamps=YESTERDAY_MS)))

@@ -9,7 +9,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import ProducerFenced
 from confluent_kafka import KafkaError, KafkaException, Producer
 from contract.timed_out_requests import OF_KAFKA, responses
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, WAIT_S, wait_for
 from kafka import KafkaProducer
 from kafka.errors import ProducerFencedError
 from klamm.client import Admin
@@ -55,13 +55,16 @@ async def _commit_too_late(cluster: LocalCluster, name: str) -> None:
 
     confluent.begin_transaction()
     confluent.produce(name, b"late")
-    assert confluent.flush(30) == 0
+    assert confluent.flush(WAIT_S) == 0
     python.begin_transaction()
-    python.send(name, b"late").get(timeout=30)
+    python.send(name, b"late").get(timeout=WAIT_S)
     await aio.begin_transaction()
     await aio.send_and_wait(name, b"late")
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-        wait_for(lambda: len(admin.list_transactions(["CompleteAbort"], transactional_id_pattern=f"{name}-.*")) == 3)
+        wait_for(
+            lambda: len(admin.list_transactions(["CompleteAbort"], transactional_id_pattern=f"{name}-.*")) == 3,
+            timeout_s=PROMPT_S,
+        )
 
     with pytest.raises(KafkaException) as raised:
         confluent.commit_transaction()
@@ -82,7 +85,7 @@ def test_a_producer_of_librdkafka_that_was_replaced_stops_permanently(servers: s
     producer.init_transactions()
     producer.begin_transaction()
     producer.produce(name, b"first")
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     successor.init_transactions()
     producer.produce(name, b"second")
     with pytest.raises(KafkaException) as raised:

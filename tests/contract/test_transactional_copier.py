@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer
 from contract.kafka_clients import NEVER_FENCED_ALIVE, create_topic
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from harness.librdkafka import FREQUENT_METADATA
+from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
@@ -26,7 +27,6 @@ TRANSACTION_MS_MAX = 15_000
 """A copier that takes the place of a killed one waits for this time-out: it asks for committed offsets before it aborts
 the transaction that the killed one has left open.
 """
-SECONDS_MAX = 90.0
 
 
 def start(tools: KafkaTools, servers: str, number: int, log: Path) -> subprocess.Popen[bytes]:
@@ -56,7 +56,7 @@ def test_a_copy_has_each_record_once_after_aborts_and_while_a_copier_and_a_broke
         producer = Producer({"bootstrap.servers": servers, "linger.ms": 20})
         for number in range(RECORDS):
             producer.produce("input", str(number), partition=number % 2)
-        assert producer.flush(60) == 0
+        assert producer.flush(WAIT_S) == 0
         settings = {"group.id": "reader", "isolation.level": "read_committed", "auto.offset.reset": "earliest"}
         settings |= FREQUENT_METADATA
         reader = Consumer({"bootstrap.servers": servers, "reconnect.backoff.max.ms": 1000, **settings})
@@ -68,13 +68,13 @@ def test_a_copy_has_each_record_once_after_aborts_and_while_a_copier_and_a_broke
 
         try:
             copiers += [start(tools, servers, number, tmp_path / f"{number}.log") for number in range(2)]
-            cluster.wait_until(read, timeout_s=SECONDS_MAX, what="the first copies")
+            cluster.wait_until(read, timeout_s=WAIT_S, what="the first copies")
             copiers[1].kill()
             killed = cluster.leader_of("output") or 1
             cluster.kill(killed)
             copiers.append(start(tools, servers, 1, tmp_path / "1.log"))
             cluster.start_node(killed)
-            cluster.wait_until(lambda: read() >= RECORDS, timeout_s=SECONDS_MAX, what="a copy of each record")
+            cluster.wait_until(lambda: read() >= RECORDS, timeout_s=WAIT_S, what="a copy of each record")
         finally:
             for copier in copiers:
                 copier.kill()

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_S
 from klamm.client import NewTopic
 from klamm.client.admin import Admin
 from klamm.deploy.local import LocalCluster
@@ -51,7 +52,7 @@ def written(producer: Producer, topic: str) -> int | None:
     """The code of the error, if there was one."""
     errors: list[KafkaError | None] = []
     producer.produce(topic, b"value", on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     return None if errors[0] is None else errors[0].code()
 
 
@@ -64,7 +65,7 @@ def test_a_producer_and_a_consumer_get_along_with_the_rights_of_their_roles(clus
     consumer = Consumer(as_ann(cluster, **{"group.id": "shop", "auto.offset.reset": "earliest"}))
     consumer.subscribe(["orders"])
     try:
-        refused = consumer.poll(30)
+        refused = consumer.poll(WAIT_S)
         assert refused is not None and refused.error().code() == KafkaError.GROUP_AUTHORIZATION_FAILED
         role = ("--consumer", "--topic", "orders", "--group", "shop")
         klamm(cluster, "acls", "add", "--allow-principal", "User:ann", *role)

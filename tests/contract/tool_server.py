@@ -13,6 +13,8 @@ import threading
 from collections.abc import Sequence
 from typing import Final
 
+from harness.waiting import WAIT_S
+
 _NUMBER: Final = struct.Struct(">i")
 
 
@@ -24,14 +26,14 @@ class ToolServer:
         self._process: subprocess.Popen[bytes] | None = None
         atexit.register(self.close)
 
-    def run(self, words: Sequence[str], given: str, timeout_s: float) -> subprocess.CompletedProcess[str]:
+    def run(self, words: Sequence[str], given: str) -> subprocess.CompletedProcess[str]:
         """Runs the class `words[0]` with the other words as its arguments and `given` as its standard input.
 
         :raises AssertionError: it takes too long, or ends the JVM
         """
         if self._process is None:
             self._process = subprocess.Popen(self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        process, timer = self._process, threading.Timer(timeout_s, self._process.kill)
+        process, timer = self._process, threading.Timer(WAIT_S, self._process.kill)
         assert process.stdin is not None and process.stdout is not None
         timer.start()
         try:
@@ -41,7 +43,7 @@ class ToolServer:
             return subprocess.CompletedProcess(words, code, self._text(), self._text())
         except (OSError, EOFError) as error:
             self.close()
-            raise AssertionError(f"{words[0]} took longer than {timeout_s:g} s, or ended the JVM") from error
+            raise AssertionError(f"{words[0]} took longer than {WAIT_S} s, or ended the JVM") from error
         finally:
             timer.cancel()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import urllib.request
 
 from harness.console_browser import browser
+from harness.waiting import WAIT_S
 from klamm.console.records.contents import Contents
 from klamm.console.records.masks import Mask
 from klamm.console.records.settings import ConsoleSettings
@@ -16,7 +17,7 @@ def metric(klamm: Kit, name: str) -> list[str]:
     """Returns the lines of this metric from all nodes."""
     lines = []
     for url in klamm.cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=30) as response:
+        with urllib.request.urlopen(url, timeout=WAIT_S) as response:
             lines += response.read().decode().splitlines()
     return [line for line in lines if line.startswith(name + "{")]
 

@@ -11,9 +11,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from harness.klamm_command import run_klamm
 from harness.librdkafka import FREQUENT_METADATA
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 
-WAIT_S: Final = 60
 TRANSACTION_TIMEOUT_MS: Final = 600_000
 """Tests keep a transaction open during several commands, which can outlast the default minute on a busy machine."""
 COORDINATOR_IS_STARTING: Final = (

@@ -9,12 +9,11 @@ from pathlib import Path
 from typing import Any, Self
 
 import grpc
+from harness.waiting import WAIT_S
 from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import ERROR_CODE_KEY, ErrorCode
 from klamm.proto.records_pb2_grpc import RecordsStub
 from klamm.transport.login_metadata import LoginMessage
-
-CALL_SECONDS = 60
 
 
 def error_of(error: Any) -> ErrorCode:
@@ -41,10 +40,10 @@ class PlainClient:
 
     def publish(self, topic: str, *records: pb.NewRecord, **fields: Any) -> list[pb.Published]:
         request = pb.PublishRequest(topic=topic, records=records, **fields)
-        return list(self.stub.Publish(request, timeout=CALL_SECONDS).records)
+        return list(self.stub.Publish(request, timeout=WAIT_S).records)
 
     def read(self, topic: str, **fields: Any) -> pb.ReadResponse:
-        return self.stub.Read(pb.ReadRequest(topic=topic, **fields), timeout=CALL_SECONDS)
+        return self.stub.Read(pb.ReadRequest(topic=topic, **fields), timeout=WAIT_S)
 
     def read_all(self, topic: str, **fields: Any) -> list[pb.Record]:
         records: list[pb.Record] = []
@@ -64,7 +63,7 @@ def logged_in(settings: Mapping[str, Any]) -> PlainClient:
     tls = grpc.ssl_channel_credentials(Path(settings["ssl_cafile"]).read_bytes())
     message = LoginMessage("PLAIN", "\0{sasl_plain_username}\0{sasl_plain_password}".format(**settings).encode())
     with PlainClient(address, tls) as anonymous:
-        token = anonymous.stub.Login(pb.LoginRequest(), metadata=message.metadata(), timeout=CALL_SECONDS).token
+        token = anonymous.stub.Login(pb.LoginRequest(), metadata=message.metadata(), timeout=WAIT_S).token
     return PlainClient(address, grpc.composite_channel_credentials(tls, grpc.access_token_call_credentials(token)))
 
 
@@ -74,7 +73,7 @@ class Worker:
     def __init__(self, stub: Any, subscription: pb.Subscription) -> None:
         self._requests: queue.SimpleQueue[pb.TakeJobsRequest | None] = queue.SimpleQueue()
         self.send(subscription=subscription)
-        self.call = stub.TakeJobs(iter(self._requests.get, None), timeout=CALL_SECONDS)
+        self.call = stub.TakeJobs(iter(self._requests.get, None), timeout=WAIT_S)
         self.call.add_done_callback(lambda _: self._requests.put(None))
         self.jobs: deque[pb.Job] = deque()
         self.results: deque[pb.AcknowledgementResult] = deque()

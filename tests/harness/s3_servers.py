@@ -26,6 +26,7 @@ from typing import Final
 
 import pytest
 from harness.free_ports import free_range
+from harness.waiting import WAIT_S
 from klamm.broker.bucket.bucket import open_store
 from klamm.broker.bucket.config import BucketConfig
 from klamm.broker.bucket.store import BucketError, Store
@@ -37,7 +38,6 @@ from klamm.transport.tls.authority import CertificateAuthority
 PACKAGES: Final = ("garage=2.2.0", "seaweedfs=4.18")
 CACHE: Final = Path.home() / ".cache" / "klamm" / "s3-servers" / "-".join(PACKAGES).replace("=", "-")
 BUCKET: Final = "klamm"
-START_SECONDS_MAX: Final = 90.0
 
 
 class NoS3ServersError(Exception):
@@ -155,7 +155,7 @@ class S3Server:
         return True
 
     def _wait_until(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + START_SECONDS_MAX
+        deadline = time.monotonic() + WAIT_S
         while not condition():
             assert self._process is not None
             if self._process.poll() is not None or time.monotonic() > deadline:

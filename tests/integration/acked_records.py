@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
+from harness.waiting import WAIT_S
 from klamm.client import Consumer, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
-
-READ_SECONDS = 30.0
 
 
 class AckedRecords:
@@ -19,14 +18,14 @@ class AckedRecords:
         self.topic_partition = TopicPartition(topic, partition)
         self.values: dict[int, bytes] = {}
 
-    def produce(self, count: int, *, size: int = 100, timeout_s: float = 30.0) -> list[int]:
+    def produce(self, count: int, *, size: int = 100) -> list[int]:
         """Produces this many records, each in its own batch, and returns their offsets once all are acknowledged."""
         topic, partition = self.topic_partition
         with Producer(bootstrap_servers=self._cluster.bootstrap_servers, acks="all", batch_size=0) as producer:
             values = [b"%d %s " % (len(self.values) + n, topic.encode()) for n in range(count)]
             values = [value.ljust(size, b".") for value in values]
             futures = [producer.send(topic, value, partition=partition) for value in values]
-            offsets = [future.get(timeout=timeout_s).offset for future in futures]
+            offsets = [future.get(timeout=WAIT_S).offset for future in futures]
         self.values.update(zip(offsets, values, strict=True))
         return offsets
 
@@ -34,7 +33,7 @@ class AckedRecords:
         """Every record up to the last acked one, by offset."""
         last = max(self.values) if last is None else last
         found: dict[int, bytes] = {}
-        deadline = time.monotonic() + READ_SECONDS
+        deadline = time.monotonic() + WAIT_S
         with Consumer(bootstrap_servers=self._cluster.bootstrap_servers) as consumer:
             consumer.assign([self.topic_partition])
             consumer.seek_to_beginning()

@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.deploy.machine.launcher import LAUNCHER, ForkedProcess
 
 
@@ -72,14 +72,14 @@ class ControllerProcess:
                 else Forked(forked)
             )
 
-    def wait_ready(self, timeout_s: float = 20.0) -> str:
+    def wait_ready(self) -> str:
         """The READY line."""
         assert self.process is not None
         assert self.process.stdout is not None
         lines: list[str] = []
         reader = threading.Thread(target=lambda: lines.append(self.process.stdout.readline()), daemon=True)  # type: ignore[union-attr]
         reader.start()
-        reader.join(timeout_s)
+        reader.join(WAIT_S)
         assert lines, f"controller {self.node_id} said nothing; its log:\n{self.log()}"
         assert lines[0].startswith(f"READY node=controller-{self.node_id} pid={self.process.pid} grpc="), (
             f"{lines[0]!r}; its log:\n{self.log()}"
@@ -110,7 +110,7 @@ class ControllerProcess:
         assert self.process is not None
         if self.process.poll() is None:
             self.process.send_signal(number)
-        code = self.process.wait(20)
+        code = self.process.wait(WAIT_S)
         if self.process.stdout is not None:
             self.process.stdout.close()
         return code

@@ -5,6 +5,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Sequence
 
+from harness.waiting import WAIT_MS
 from klamm.broker.membership.client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle
 from klamm.broker.membership.metadata_follower import MetadataFollower
@@ -64,7 +65,7 @@ class PartitionlessBroker:
         await self.follower.start()
         await self.lifecycle.start(self.registration, previous_broker_epoch)
         self.lifecycle.ready_to_unfence()
-        assert await self.lifecycle.wait_until_running(30_000)
+        assert await self.lifecycle.wait_until_running(WAIT_MS)
 
     async def stop(self) -> None:
         """Ends at once, as a crash would."""
@@ -73,7 +74,7 @@ class PartitionlessBroker:
         await self.client.close()
 
     async def create_topic(
-        self, name: str, partitions: int = 1, replication_factor: int = 1, *, timeout_ms: int = 30_000
+        self, name: str, partitions: int = 1, replication_factor: int = 1, *, timeout_ms: int = WAIT_MS
     ) -> CommandResponse:
         """As a broker's administrative calls do."""
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=replication_factor)

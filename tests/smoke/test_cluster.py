@@ -8,6 +8,7 @@ from typing import Any
 
 import confluent_kafka
 import pytest
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import (
     Admin,
     Consumer,
@@ -52,7 +53,7 @@ def write(topic: str, values: list[bytes], settings: dict[str, Any], partition: 
 
 
 def read(topic: str, count: int, settings: dict[str, Any], **more: Any) -> list[bytes]:
-    with Consumer(topic, **settings, auto_offset_reset="earliest", consumer_timeout_ms=30_000, **more) as consumer:
+    with Consumer(topic, **settings, auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS, **more) as consumer:
         return [record.value for record in islice(consumer, count)]
 
 
@@ -60,7 +61,7 @@ def test_the_sdk_reads_what_a_kafka_client_wrote(cluster: LocalCluster, settings
     producer = confluent_kafka.Producer(cluster.client_settings("confluent-kafka", "admin"))
     for value in VALUES:
         producer.produce(topic, value, partition=0)
-    assert producer.flush(30) == 0
+    assert producer.flush(WAIT_S) == 0
     assert read(topic, len(VALUES), settings) == VALUES
 
 

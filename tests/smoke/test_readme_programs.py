@@ -7,13 +7,14 @@ import sys
 
 import pytest
 from docs.readme import page
+from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
 pytestmark = pytest.mark.integration
 
 
 def output_of(program: str) -> list[str]:
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_S)
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
     return done.stdout.splitlines()

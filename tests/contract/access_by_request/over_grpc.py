@@ -37,6 +37,7 @@ from contract.access_by_request.row import (
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
+from harness.waiting import WAIT_S
 from klamm.broker.security.login_token import LoginTokens
 from klamm.client.network.login import ClientLogin, Metadata
 from klamm.client.network.transport import ended_while_writing
@@ -51,7 +52,6 @@ from klamm.proto.refusals import REFUSED_RESOURCE, refusal_text
 from klamm.transport.channels import client_channel, error_number
 from klamm.transport.login_metadata import LoginMessage
 
-_CALL_SECONDS: Final = 20.0
 _OWN: Final = {
     each.full_name: each for file in (broker_pb2, records_pb2) for each in file.DESCRIPTOR.services_by_name.values()
 }
@@ -167,7 +167,7 @@ async def _once_created(
 
     The further requests create nothing. :raises TimeoutError: the first one has not created the topic
     """
-    async with asyncio.timeout(_CALL_SECONDS):
+    async with asyncio.timeout(WAIT_S):
         while outcome == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION.name:
             await asyncio.sleep(0.02)  # no event tells
             outcome = await _outcome(channel, method, row, {"topics": [row.name]}, metadata)
@@ -187,7 +187,7 @@ async def _call(channel: grpc.aio.Channel, method: MethodDescriptor, request: An
         request_serializer=type(request).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )
-    call = callable_(iter([request]) if method.client_streaming else request, metadata=metadata, timeout=_CALL_SECONDS)
+    call = callable_(iter([request]) if method.client_streaming else request, metadata=metadata, timeout=WAIT_S)
     if not method.server_streaming:
         return await call
     try:

@@ -20,6 +20,7 @@ from contract.access_by_request.kafka_requests import (
 from contract.access_by_request.row import ABSENT, NO_RIGHT, UNUSED_ID, Resources, Right, Row
 from harness.kafka_client import KEYS, KafkaClient
 from harness.kafka_handlers import request_of
+from harness.waiting import WAIT_S
 from klamm.broker.kafka.table import APIS
 from klamm.cluster.security.acls import PatternType, Permission, ResourceType
 from klamm.proto.errors import ErrorCode
@@ -32,7 +33,6 @@ _SALT: Final = b"salt"
 _ITERATIONS: Final = 4096
 _SCRAM_SHA_256: Final = 1
 _TIMEOUT: Final = timedelta(seconds=30)
-_READY_SECONDS_MAX: Final = 60.0
 _GROUP, _TRANSACTION = 0, 1
 _ANY: Final = 1
 
@@ -97,7 +97,7 @@ async def _when_ready(client: KafkaClient, api: str, fields: Mapping[str, Any], 
 
     :raises AssertionError: any other error
     """
-    async with asyncio.timeout(_READY_SECONDS_MAX):
+    async with asyncio.timeout(WAIT_S):
         while True:
             response = await ask(client, api, fields, version)
             errors = set(errors_in(response))
@@ -143,7 +143,7 @@ async def _join(admin: KafkaClient, name: str) -> None:
     member = {"group_id": name, "member_id": MEMBER_ID, "rebalance_timeout": _TIMEOUT}
     topics: Mapping[str, Any] = {"subscribed_topic_names": [name], "topic_partitions": []}
     epoch, assigned = 0, None
-    async with asyncio.timeout(_READY_SECONDS_MAX):
+    async with asyncio.timeout(WAIT_S):
         while not assigned:
             response = await _when_ready(admin, "consumer_group_heartbeat", {**member, "member_epoch": epoch, **topics})
             epoch, topics = response.member_epoch, {}
@@ -180,6 +180,6 @@ async def _await_acl(admin: KafkaClient, acl: Mapping[str, Any]) -> None:
     """Waits until the broker knows an ACL. It then knows everything that was created before."""
     wanted = {"resource_type_filter": _ANY, "pattern_type_filter": _ANY, "operation": _ANY, "permission_type": _ANY}
     wanted["principal_filter"] = acl["principal"]
-    async with asyncio.timeout(_READY_SECONDS_MAX):
+    async with asyncio.timeout(WAIT_S):
         while not (await ask(admin, "describe_acls", wanted)).resources:  # noqa: ASYNC110  # no event tells
             await asyncio.sleep(0.02)

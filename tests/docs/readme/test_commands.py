@@ -12,6 +12,7 @@ from docs.readme import page, steps
 from docs.readme.terminal import Terminal
 from harness.sample_project import write_files
 from harness.samples import sample
+from harness.waiting import WAIT_S
 
 # The time-out allows for downloads.
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.full]
@@ -41,7 +42,7 @@ def visit_the_console(terminal: Terminal) -> None:
             line = console.stdout.readline()
             address = re.search(steps.CONSOLE.prints, line)
             assert address, line
-            with httpx.Client(follow_redirects=True, trust_env=False, timeout=60) as browser:
+            with httpx.Client(follow_redirects=True, trust_env=False, timeout=WAIT_S) as browser:
                 first = browser.get(address[1]).raise_for_status()
                 assert "letters" in browser.get(first.url.join("topics")).text
         finally:

@@ -14,6 +14,7 @@ import pytest
 from harness.klamm_command import run_klamm
 from harness.raw_client import CALL_SECONDS, lying_batch, node_log, raw_leader, served_offsets
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.waiting import WAIT_MS
 from klamm.client import (
     Admin,
     AsyncAdmin,
@@ -191,7 +192,7 @@ def test_record_above_max_message_bytes(cluster: LocalCluster, admin: Admin) -> 
         response = broker.produce("small-messages", bytes(record_batch([bytes(2_000)], timestamps=YESTERDAY_MS)))
         assert response.error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert re.search(r"2\d\d\d bytes.*max\.message\.bytes.*2000", response.error_message)
-    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([TopicPartition("small-messages", 0)])
         consumer.seek_to_beginning()
         assert [len(record.value) for record in islice(consumer, 4)] == [100, 1_500, 1_500, 200]

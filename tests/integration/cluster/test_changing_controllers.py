@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from harness.fake_controllers import until
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, wait_for
 from integration.controller_processes import ControllerProcess, ControllerProcesses
 from integration.partitionless_broker import PartitionlessBroker
 from klamm.client import Admin, NewTopic
@@ -22,8 +22,6 @@ from klamm.proto.command_pb2 import AddControllerCommand, Command, RemoveControl
 from klamm.proto.errors import ErrorCode
 
 pytestmark = pytest.mark.integration
-
-TIMEOUT_MS = 60_000
 
 
 class Growing:
@@ -63,7 +61,7 @@ class Growing:
 
 
 async def submit(broker: PartitionlessBroker, command: Command) -> None:
-    response = await broker.client.submit(command, timeout_ms=TIMEOUT_MS)
+    response = await broker.client.submit(command, timeout_ms=WAIT_MS)
     assert response.error_code == ErrorCode.NONE, response.error_message
 
 
@@ -76,7 +74,7 @@ async def remove(broker: PartitionlessBroker, node_id: int) -> None:
 
 
 async def voters(broker: PartitionlessBroker) -> set[int]:
-    await broker.client.active(timeout_ms=TIMEOUT_MS)
+    await broker.client.active(timeout_ms=WAIT_MS)
     response = await broker.client.describe_quorum()
     assert response is not None
     return {node.controller_id for node in response.nodes}
@@ -89,7 +87,7 @@ async def under_load(broker: PartitionlessBroker, work: Callable[[], Coroutine[N
     async def create() -> None:
         for number in count():
             name = f"topic-{number}"
-            response = await broker.create_topic(name, timeout_ms=TIMEOUT_MS)
+            response = await broker.create_topic(name, timeout_ms=WAIT_MS)
             assert response.error_code == ErrorCode.NONE, response.error_message
             assert response.create_topics.topics[0].error_code == ErrorCode.NONE
             created.add(name)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
@@ -24,11 +25,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 def _produce(cluster: LocalCluster, value: bytes) -> int:
     with Producer(bootstrap_servers=cluster.bootstrap_servers, acks="all") as producer:
-        return producer.send(TOPIC, value).get(timeout=30).offset
+        return producer.send(TOPIC, value).get(timeout=WAIT_S).offset
 
 
 def _values(cluster: LocalCluster, last: int) -> list[bytes | None]:
-    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([TopicPartition(TOPIC, 0)])
         consumer.seek_to_beginning()
         values = []

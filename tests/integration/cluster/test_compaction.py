@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import InvalidRecordError
@@ -28,7 +28,7 @@ def table(cluster: LocalCluster) -> tuple[dict[bytes | None, bytes | None], int,
     partition = TopicPartition(TOPIC, 0)
     last: dict[bytes | None, bytes | None] = {}
     count = 0
-    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([partition])
         end = consumer.end_offsets([partition])[partition]
         consumer.seek(partition, 0)
@@ -55,7 +55,7 @@ def test_a_topic_is_compacted_under_load_and_after_kill_9(tmp_path: Path) -> Non
     ):
         admin.create_topics([NewTopic(TOPIC, 1, 3, topic_configs=CONFIGS)])
         with pytest.raises(InvalidRecordError, match="without key"):
-            producer.send(TOPIC, b"a value without a key").get(timeout=20)
+            producer.send(TOPIC, b"a value without a key").get(timeout=WAIT_S)
         expected: dict[bytes | None, bytes | None] = {}
         victim = None
         for number in range(8_000):
@@ -63,15 +63,15 @@ def test_a_topic_is_compacted_under_load_and_after_kill_9(tmp_path: Path) -> Non
             future = producer.send(TOPIC, value, key=key)
             expected[key] = value
             if number % 100 == 99:
-                future.get(timeout=30)
+                future.get(timeout=WAIT_S)
             if number == 4_000:
                 victim = cluster.wait_until(lambda: cluster.leader_of(TOPIC), what="a leader")
                 cluster.kill(victim)
             if number == 6_000:
                 assert victim is not None
                 cluster.start_node(victim)
-        producer.flush(timeout=30)
-        deadline = time.monotonic() + 30
+        producer.flush(timeout=WAIT_S)
+        deadline = time.monotonic() + WAIT_S
         while True:
             last, count, end = table(cluster)
             assert last == expected
@@ -80,4 +80,4 @@ def test_a_topic_is_compacted_under_load_and_after_kill_9(tmp_path: Path) -> Non
                 break
             assert time.monotonic() < deadline, f"{count} of {end} records are still there"
         for broker in (1, 2, 3):
-            wait_for(lambda: log_bytes(cluster, broker) < 300_000, timeout_s=30)  # noqa: B023  # waited for at once
+            wait_for(lambda: log_bytes(cluster, broker) < 300_000)  # noqa: B023  # waited for at once

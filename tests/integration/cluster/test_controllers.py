@@ -18,6 +18,7 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from harness.fake_controllers import until
 from harness.folder_state import folder_state
+from harness.waiting import PROMPT_MS, WAIT_MS, WAIT_S
 from integration.controller_processes import ControllerProcesses
 from integration.partitionless_broker import PartitionlessBroker
 from klamm.broker.membership.client import ControllerLink
@@ -29,9 +30,6 @@ from klamm.proto.errors import DuplicateBrokerRegistrationError, ErrorCode, Inco
 from klamm.proto.identifiers import BrokerId
 
 pytestmark = pytest.mark.integration
-
-PATIENCE_MS = 30_000
-"""For what takes milliseconds, unless the machine is busy."""
 
 
 @asynccontextmanager
@@ -60,7 +58,7 @@ def _unfenced(seer: PartitionlessBroker, seen: PartitionlessBroker) -> bool:
 
 async def describe(broker: PartitionlessBroker) -> DescribeQuorumResponse:
     """The active controller's answer: while the broker knows none, any controller's would do."""
-    await broker.client.active(timeout_ms=PATIENCE_MS)
+    await broker.client.active(timeout_ms=WAIT_MS)
     response = await broker.client.describe_quorum()
     assert response is not None
     return response
@@ -71,7 +69,7 @@ def test_one_controller_from_start_to_first_topic_and_across_a_restart(tmp_path:
         async with brokers(quorum, 1) as (broker,):
             response = await broker.create_topic("first", partitions=3)
             assert response.create_topics.topics[0].error_code == 0
-            assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
+            assert await broker.follower.wait_for(response.metadata_end_offset, WAIT_MS)
             assert len(broker.topic("first").partitions) == 3
             assert broker.topic("first").partitions[0].leader == 1
             result = await describe(broker)
@@ -104,7 +102,7 @@ def test_three_controllers_go_on_when_the_active_one_is_killed(tmp_path: Path) -
                 response = await started[1].create_topic(f"topic-{round_number}", 6, 3)
                 assert response.create_topics.topics[0].error_code == 0
                 for broker in started:
-                    assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
+                    assert await broker.follower.wait_for(response.metadata_end_offset, WAIT_MS)
                     assert len(broker.topic(f"topic-{round_number}").partitions) == 6
                 quorum.nodes[active].start()
                 quorum.nodes[active].wait_ready()
@@ -124,7 +122,7 @@ def test_a_broker_that_dies_is_fenced_long_before_its_session_ends(tmp_path: Pat
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 3) as started:
             response = await started[0].create_topic("t", 3, 3)
-            assert await started[0].follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
+            assert await started[0].follower.wait_for(response.metadata_end_offset, WAIT_MS)
             leader = started[0].topic("t").partitions[0].leader
             assert leader is not None
             victim = next(broker for broker in started if broker.broker_id == leader)
@@ -188,19 +186,17 @@ def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp
             first.lifecycle._interval_ms = 600_000  # silent until it is woken
             await until(lambda: second.image.brokers[BrokerId(1)].fenced)
             unregister = Command(unregister_broker=UnregisterBrokerCommand(broker_id=1))
-            assert (await second.client.submit(unregister, timeout_ms=PATIENCE_MS)).error_code == 0
+            assert (await second.client.submit(unregister, timeout_ms=WAIT_MS)).error_code == 0
             first.lifecycle._wake.set()
             await until(lambda: first.lifecycle.broker_epoch > old)
-            assert await first.lifecycle.wait_until_running(PATIENCE_MS)
+            assert await first.lifecycle.wait_until_running(WAIT_MS)
             assert not first.fatal
             allocate = Command(allocate_producer_ids=AllocateProducerIdsCommand(broker_id=1, broker_epoch=old))
-            assert (
-                await first.client.submit(allocate, timeout_ms=PATIENCE_MS)
-            ).error_code == ErrorCode.STALE_BROKER_EPOCH
+            assert (await first.client.submit(allocate, timeout_ms=WAIT_MS)).error_code == ErrorCode.STALE_BROKER_EPOCH
             allocate = Command(
                 allocate_producer_ids=AllocateProducerIdsCommand(broker_id=1, broker_epoch=first.lifecycle.broker_epoch)
             )
-            response = await first.client.submit(allocate, timeout_ms=PATIENCE_MS)
+            response = await first.client.submit(allocate, timeout_ms=WAIT_MS)
             assert response.allocate_producer_ids.producer_id_len == 1_000
 
     with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="600") as quorum:
@@ -226,11 +222,11 @@ def test_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path)
         async with brokers(quorum, 3) as started:
             response = await started[0].create_topic("t", 3, 3)
             for broker in started:
-                assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
-            assert await started[0].lifecycle.controlled_shutdown(PATIENCE_MS)
+                assert await broker.follower.wait_for(response.metadata_end_offset, WAIT_MS)
+            assert await started[0].lifecycle.controlled_shutdown(PROMPT_MS)
             # Everything that was committed before the controller's go-ahead comes before this.
             response = await started[1].create_topic("after")
-            assert await started[1].follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
+            assert await started[1].follower.wait_for(response.metadata_end_offset, WAIT_MS)
             for partition in started[1].topic("t").partitions:
                 assert partition.leader not in (None, 1)
                 assert 1 not in partition.isr
@@ -283,7 +279,7 @@ def test_a_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
 def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> None:
     async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 1) as (broker,):
-            async with asyncio.timeout(PATIENCE_MS / 1000):
+            async with asyncio.timeout(WAIT_S):
                 while len((described := await describe(broker)).participants) < 3:
                     await broker.create_topic("t", 1, 1)  # exists after the first time; something to commit
             active = described.active_controller_id
@@ -299,7 +295,7 @@ def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> 
             before = folder_state(wiped.data_folder)
             for module, *options in (("controller.format", "new"), ("controller", "--new-quorum")):
                 command = [sys.executable, "-m", f"klamm.{module}", *options, "--config", str(wiped.config_path)]
-                done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=30)
+                done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=WAIT_S)
                 assert done.returncode in (1, 2)
                 assert "has taken part in this quorum before" in done.stderr and " readmit " in done.stderr
             assert folder_state(wiped.data_folder) == before
@@ -310,13 +306,13 @@ def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> 
             wiped.wait_ready()
 
             link = ControllerLink("127.0.0.1", wiped.port)
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(WAIT_S):
                 while not (await link.stub.DescribeQuorum(DescribeQuorumRequest(), wait_for_ready=True)).voter:
                     await broker.create_topic("t", 1, 1)  # exists; something to commit
             await link.close()
             # With another one killed, nothing can be committed without it.
             quorum.nodes[3 - active - wiped.node_id].kill()
-            assert (await broker.create_topic("u", 1, 1, timeout_ms=PATIENCE_MS)).error_code == 0
+            assert (await broker.create_topic("u", 1, 1, timeout_ms=WAIT_MS)).error_code == 0
 
     with ControllerProcesses(tmp_path, 3) as quorum:
         asyncio.run(main(quorum))
@@ -330,7 +326,7 @@ def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{quorum.nodes[0].port}") as channel:
             for service in ("", "klamm.v1.Controller", "klamm.v1.Raft"):
                 response = await health_pb2_grpc.HealthStub(channel).Check(
-                    health_pb2.HealthCheckRequest(service=service), timeout=5
+                    health_pb2.HealthCheckRequest(service=service), timeout=WAIT_S
                 )
                 assert response.status == health_pb2.HealthCheckResponse.SERVING
         async with brokers(quorum, 1) as (broker,):
@@ -354,7 +350,10 @@ def test_a_bad_configuration_ends_with_one_line_and_code_2(tmp_path: Path, chang
     path = quorum.nodes[0].config_path
     path.write_text(path.read_text() + change)
     done = subprocess.run(
-        [sys.executable, "-m", "klamm.controller", "--config", str(path)], capture_output=True, text=True, timeout=30
+        [sys.executable, "-m", "klamm.controller", "--config", str(path)],
+        capture_output=True,
+        text=True,
+        timeout=WAIT_S,
     )
     assert done.returncode == 2
     assert message in done.stderr
@@ -370,7 +369,7 @@ def test_a_port_in_use_is_named(tmp_path: Path) -> None:
             [sys.executable, "-m", "klamm.controller", "--config", str(other), "--new-quorum"],
             capture_output=True,
             text=True,
-            timeout=30,
+            timeout=WAIT_S,
         )
         assert done.returncode == 1
         assert str(quorum.nodes[0].port) in done.stderr.splitlines()[-1]
@@ -387,7 +386,7 @@ def test_a_corrupt_journal_stops_the_node_with_a_clear_error(tmp_path: Path) -> 
         journal.write_bytes(data)
         node.start()
         assert node.process is not None
-        assert node.process.wait(20) == 2
+        assert node.process.wait(WAIT_S) == 2
         assert str(journal) in node.log()
         assert "Traceback" not in node.log()
 
@@ -403,7 +402,7 @@ def test_a_controller_whose_disk_is_full_stops_and_the_others_go_on(tmp_path: Pa
                 response = await broker.create_topic(f"topic-{number}", 1, 1)
                 assert response.create_topics.topics[0].error_code == 0
             await until(lambda: process.poll() is not None)
-            assert await broker.follower.wait_for(response.metadata_end_offset, PATIENCE_MS)
+            assert await broker.follower.wait_for(response.metadata_end_offset, WAIT_MS)
             assert len(broker.image.topics) == 5
             return active
 

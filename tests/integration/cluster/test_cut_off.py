@@ -11,6 +11,7 @@ import confluent_kafka
 import pytest
 from harness.raw_client import raw_broker
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStateError
@@ -50,7 +51,7 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(cluster: 
             cluster.reconnect(leader)
         assert cluster.wait_until(lambda: _isr(cluster) == {1, 2, 3}, what="the whole ISR")
         producer.send("letters", b"after").get()
-    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([TopicPartition("letters", 0)])
         consumer.seek_to_beginning()
         assert [next(consumer).value for _ in range(3)] == [b"before", b"during", b"after"]
@@ -89,7 +90,7 @@ def test_a_broker_that_knows_it_is_cut_off_sends_its_clients_away(cluster: Local
         consumer.assign([TopicPartition("parcels", 0)])
         consumer.seek_to_beginning()
         producer.send("parcels", b"before").get()
-        assert next(consumer).value == b"before" and kafka.poll(60) is not None
+        assert next(consumer).value == b"before" and kafka.poll(WAIT_S) is not None
         cluster.cut_off(leader)
         producer.send("parcels", b"after").get()
         assert next(consumer).value == b"after"

@@ -9,6 +9,7 @@ from random import Random
 
 import confluent_kafka
 import pytest
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer
 from klamm.client.arguments import FOR_ANY_RECORD
 from klamm.client.operations.archive.backup import back_up
@@ -33,6 +34,6 @@ def test_a_record_that_is_larger_than_any_grpc_request(tmp_path: Path) -> None:
         settings = {"bootstrap.servers": cluster.kafka_bootstrap_servers, "group.id": "readers"}
         with closing(confluent_kafka.Consumer(settings)) as consumer:
             consumer.assign([confluent_kafka.TopicPartition("large", 0, 0)])
-            record = consumer.poll(60)
+            record = consumer.poll(WAIT_S)
             is_intact = record is not None and record.value() == value  # pytest would take long to show a difference
             assert is_intact

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStartError
@@ -35,7 +35,7 @@ def _produce(cluster: LocalCluster, *values: bytes) -> list[int]:
 
 def _consume(cluster: LocalCluster, first: int, last: int) -> list[bytes]:
     partition = TopicPartition(TOPIC, 0)
-    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers, consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([partition])
         consumer.seek(partition, first)
         values = []
@@ -104,7 +104,7 @@ def test_restart_of_a_broker_fails_no_write(cluster: LocalCluster) -> None:
         futures = [producer.send(TOPIC, b"%d" % number) for number in range(100)]
         cluster.restart(leader)
         futures += [producer.send(TOPIC, b"%d" % number) for number in range(100, 200)]
-        offsets = [future.get(timeout=20).offset for future in futures]
+        offsets = [future.get(timeout=WAIT_S).offset for future in futures]
     assert offsets == list(range(offsets[0], offsets[0] + 200))
     assert _consume(cluster, offsets[0], offsets[-1]) == [b"%d" % number for number in range(200)]
     cluster.wait_until(lambda: _is_in_sync(cluster), what="a full ISR")

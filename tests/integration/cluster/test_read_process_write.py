@@ -14,12 +14,12 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.kafka_client import KafkaClient
 from harness.librdkafka import FREQUENT_METADATA
+from harness.waiting import WAIT_S
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
-CALL_SECONDS = 60.0
 GROUP = "workers"
 STEPS = ("read", "written", "offsets sent", "committed")
 
@@ -59,7 +59,7 @@ def repeat(call: Callable[..., None], *arguments: object) -> None:
     """Librdkafka asks to call it again after errors that pass."""
     while True:
         try:
-            return call(*arguments, CALL_SECONDS)
+            return call(*arguments, WAIT_S)
         except KafkaException as failure:
             if not failure.args[0].retriable():
                 raise
@@ -81,7 +81,7 @@ def process_next(cluster: LocalCluster, producer: Producer, then: Callable[[str]
     )
     try:
         consumer.subscribe(["source"])
-        message = consumer.poll(CALL_SECONDS)
+        message = consumer.poll(WAIT_S)
         assert message is not None and message.error() is None
         then("read")
         producer.begin_transaction()
@@ -104,7 +104,7 @@ def results(cluster: LocalCluster, count: int) -> list[str]:
         consumer.assign([TopicPartition("results", 0, 0)])
         values = []
         while len(values) < count:
-            message = consumer.poll(CALL_SECONDS)
+            message = consumer.poll(WAIT_S)
             assert message is not None and message.error() is None, f"nothing came after {values}"
             values.append(message.value().decode())
         return values
@@ -119,12 +119,12 @@ def test_each_record_is_processed_once_though_the_coordinator_of_the_group_is_ki
     address = {"bootstrap.servers": cluster.kafka_bootstrap_servers}
     admin = AdminClient(address)
     for created in admin.create_topics([NewTopic(name, 1, 3) for name in ("source", "results")]).values():
-        created.result(30)
+        created.result(WAIT_S)
     names = ["first", *STEPS, "last"]
     source = Producer(address)
     for name in names:
         source.produce("source", name)
-    assert source.flush(CALL_SECONDS) == 0
+    assert source.flush(WAIT_S) == 0
     killed: list[int] = []
 
     def kill_after(wanted: str) -> Callable[[str], None]:
@@ -141,7 +141,7 @@ def test_each_record_is_processed_once_though_the_coordinator_of_the_group_is_ki
     for name in names:
         # A new producer each time, which knows no coordinator that has left the metadata: see above.
         producer = Producer({**address, "transactional.id": "worker"})
-        producer.init_transactions(CALL_SECONDS)
+        producer.init_transactions(WAIT_S)
         while True:
             try:
                 process_next(cluster, producer, kill_after(name))

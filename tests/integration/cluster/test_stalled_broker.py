@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from harness.fake_controllers import until
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, wait_for
 from integration.controller_processes import ControllerProcesses
 from klamm.broker.config import BrokerConfig
 from klamm.broker.server import BrokerServer
@@ -63,7 +63,8 @@ def test_a_stalled_broker_is_fenced_only_after_its_grace(tmp_path: Path) -> None
             def has_logged(event: str) -> bool:
                 return event in controller.log()[before:]
 
-            wait_for(lambda: has_logged(f"ProposeFence(broker_id={SHORT_GRACE},"))  # blocks the loop
+            # This blocks the loop.
+            wait_for(lambda: has_logged(f"ProposeFence(broker_id={SHORT_GRACE},"), timeout_s=PROMPT_S)
             assert has_logged(f"ProposeFence(broker_id={WITHOUT_GRACE},")
             assert not has_logged(f"ProposeFence(broker_id={LONG_GRACE},")
             stalled = [broker_id for broker_id in GRACES_MS if has_logged(f"broker_stalled broker={broker_id} ")]

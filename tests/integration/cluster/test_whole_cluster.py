@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 from harness.klamm_command import run_klamm
 from harness.metadata_everywhere import wait_until_known_everywhere
+from harness.waiting import WAIT_S
 from integration.acked_records import AckedRecords, isr_of, wait_for_isr
 from klamm.client import Admin, ConfigResource, ConfigResourceType, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
@@ -179,11 +180,11 @@ def test_settings_are_altered_and_described(cluster: LocalCluster, admin: Admin)
         Producer(bootstrap_servers=cluster.bootstrap_servers) as producer,
         pytest.raises(KafkaError, match=r"max\.message\.bytes"),
     ):
-        producer.send("tuned", b"x" * 5000).get(timeout=20)
+        producer.send("tuned", b"x" * 5000).get(timeout=WAIT_S)
     admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "tuned", {"max.message.bytes": None})])
     wait_until_known_everywhere(cluster)
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-        assert producer.send("tuned", b"x" * 5000).get(timeout=20).offset == 0
+        assert producer.send("tuned", b"x" * 5000).get(timeout=WAIT_S).offset == 0
 
 
 def test_each_broker_tells_its_own_settings(admin: Admin) -> None:

@@ -21,7 +21,7 @@ import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from harness.librdkafka import FREQUENT_METADATA
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
@@ -86,7 +86,7 @@ class Nodes:
             return str(error)
 
     def wait_until_ready(self) -> None:
-        wait_for(lambda: not any(map(self.readiness, IDS)), timeout_s=90)
+        wait_for(lambda: not any(map(self.readiness, IDS)))
 
     def worker(self, node_id: int) -> psutil.Process:
         (child,) = psutil.Process(self.processes[node_id].pid).children()
@@ -149,7 +149,7 @@ class Load:
         with Producer(bootstrap_servers=self._servers, acks="all") as producer:
             while not self._stop.wait(0.01):
                 value, partition = b"%d" % len(self._acked), len(self._acked) % PARTITIONS
-                sent = producer.send(self._topic, value, partition=partition).get(timeout=90)
+                sent = producer.send(self._topic, value, partition=partition).get(timeout=WAIT_S)
                 self._acked[partition, sent.offset] = value
 
     def __exit__(self, kind: object, *_: object) -> None:
@@ -187,18 +187,18 @@ def test_a_kafka_client_reads_and_writes_in_transactions_at_all_workers(nodes: N
         }
     assert sorted(replicas[0] for replicas in replicas_of(nodes, "wide")) == [1, 2, 3, 1001, 1002, 1003]
     producer = confluent_kafka.Producer({**settings, "transactional.id": "wide"})
-    producer.init_transactions(60)
+    producer.init_transactions(WAIT_S)
     producer.begin_transaction()
     for partition in range(PARTITIONS):
         producer.produce("wide", b"%d" % partition, partition=partition)
-    producer.commit_transaction(60)
+    producer.commit_transaction(WAIT_S)
     connections = json.loads(nodes.run("clients", "--client", "rdkafka", "--json"))["connections"]
     assert {each["broker_id"] for each in connections} == {1, 2, 3, 1001, 1002, 1003}
     group = {"group.id": "wide", "auto.offset.reset": "earliest"}
     consumer = confluent_kafka.Consumer({**settings, **FREQUENT_METADATA, **group})
     try:
         consumer.subscribe(["wide"])
-        assert sorted(int(each.value()) for each in consumer.consume(PARTITIONS, 60)) == list(range(PARTITIONS))
+        assert sorted(int(each.value()) for each in consumer.consume(PARTITIONS, WAIT_S)) == list(range(PARTITIONS))
     finally:
         consumer.close()
     assert "unknown_folder" not in nodes.log(1)
@@ -213,7 +213,7 @@ def test_a_share_group_takes_jobs_from_all_workers(nodes: Nodes) -> None:
             for partition in range(PARTITIONS):
                 producer.send("jobs", b"%d" % partition, partition=partition)
         done = []
-        while len(done) < PARTITIONS and (job := queue.poll(60_000)) is not None:
+        while len(done) < PARTITIONS and (job := queue.poll(WAIT_MS)) is not None:
             job.accept().get()
             done.append(int(job.value))
     assert sorted(done) == list(range(PARTITIONS))
@@ -226,7 +226,7 @@ def test_delayed_records_pass_through_workers(nodes: Nodes) -> None:
         for number in range(30):
             producer.send("later", b"%d" % number, key=b"%d" % number, delay=0.5)
     with Consumer(
-        "later", bootstrap_servers=nodes.servers, auto_offset_reset="earliest", consumer_timeout_ms=60_000
+        "later", bootstrap_servers=nodes.servers, auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS
     ) as consumer:
         arrived = list(islice(consumer, 30))
     assert sorted(int(each.value) for each in arrived) == list(range(30))
@@ -245,7 +245,7 @@ def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Node
         nodes.wait_until_ready()
 
         nodes.worker(2).terminate()
-        assert nodes.processes[2].wait(90) == 1, "so that systemd starts it again"
+        assert nodes.processes[2].wait(WAIT_S) == 1, "so that systemd starts it again"
         assert "its worker 1002 was stopped by somebody else" in nodes.log(2)
         assert (nodes.folder / "2" / ".kafka_cleanshutdown").exists()
         nodes.start(2)
@@ -258,14 +258,14 @@ def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
         children = _children(nodes.processes[3])
         for process in (nodes.processes[3], *children):  # as systemd does
             process.terminate()
-        assert nodes.processes[3].wait(90) == 0
+        assert nodes.processes[3].wait(WAIT_S) == 0
         nodes.start(3, workers=workers)
 
     with Load(nodes, "fewer"):
         assert "broker-3 may stop" in nodes.run("broker", "may-stop", "3")
         restart(workers=1)
         assert (nodes.folder / "3" / "worker.1" / ".kafka_cleanshutdown").exists()
-        wait_for(lambda: "klamm broker drain 1003" in nodes.readiness(3), timeout_s=90)
+        wait_for(lambda: "klamm broker drain 1003" in nodes.readiness(3))
         assert "Unregistered broker-1003" in nodes.run("broker", "drain", "1003")
         nodes.wait_until_ready()
         assert all(3 in replicas for replicas in replicas_of(nodes, "fewer"))
@@ -288,7 +288,7 @@ def test_a_restore_gives_partitions_to_all_workers(tmp_path: Path) -> None:
             admin.create_topics([NewTopic("orders", PARTITIONS, 1)])
         with Producer(bootstrap_servers=old.bootstrap_servers) as producer:
             for partition in range(PARTITIONS):
-                producer.send("orders", b"order", partition=partition).get(timeout=60)
+                producer.send("orders", b"order", partition=partition).get(timeout=WAIT_S)
         old.stop()
 
     new = Nodes(tmp_path, f"remote.log.storage.url={url}\n")

@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, wait_for
 from klamm.cli.demo.faults import flip_bit
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
 from klamm.client.admin.security import ClientQuota
@@ -38,7 +38,6 @@ CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
 FIRST_ID = 2**60  # more digits than a number of JavaScript has
 PICTURES = os.environ.get("PICTURES")
-SECONDS_MAX = 30_000.0  # in milliseconds, for each step
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
@@ -69,7 +68,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StandingCluste
             bootstrap_servers=cluster.layout.bootstrap_servers,
             group_id="billing",
             auto_offset_reset="earliest",
-            consumer_timeout_ms=30_000,
+            consumer_timeout_ms=WAIT_MS,
         ) as consumer:
             for _, _ in zip(range(25), consumer, strict=False):
                 pass
@@ -101,7 +100,7 @@ def console(folder: Path, *options: str, **variables: str) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    expect.set_options(timeout=SECONDS_MAX)
+    expect.set_options(timeout=WAIT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         yield browser
@@ -113,7 +112,7 @@ def page(browser: Browser, address: str) -> Iterator[Page]:
     """A visit that fails if a page causes an error, such as a script that the security policy forbids."""
     errors: list[str] = []
     with browser.new_context(viewport=WIDE) as context:  # type: ignore[arg-type]
-        context.set_default_timeout(SECONDS_MAX)
+        context.set_default_timeout(WAIT_MS)
         page = context.new_page()
         page.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)
         page.on("pageerror", lambda error: errors.append(str(error)))

@@ -13,6 +13,7 @@ from typing import Any
 import httpx
 import pytest
 from harness.console_browser import browser
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
 from klamm.console import search
 from klamm.console.pages import messages
@@ -43,7 +44,7 @@ def cluster() -> Iterator[LocalCluster]:
             bootstrap_servers=cluster.bootstrap_servers,
             group_id="billing",
             auto_offset_reset="earliest",
-            consumer_timeout_ms=30_000,
+            consumer_timeout_ms=WAIT_MS,
         ) as consumer:
             for _, _ in zip(range(5), consumer, strict=False):
                 pass
@@ -150,7 +151,7 @@ def test_an_open_transaction_is_shown_and_aborted(cluster: LocalCluster) -> None
     with Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="pay/<1>") as producer:
         producer.init_transactions()
         producer.begin_transaction()
-        producer.send("payments", b"record").get(30)
+        producer.send("payments", b"record").get(WAIT_S)
         visit(cluster, test)
         with pytest.raises(ProducerFencedError):
             producer.commit_transaction()

@@ -14,6 +14,7 @@ from harness.console_browser import browser
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import sample
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.console.local_nodes import FolderNodes
 from klamm.console.visitors import Visitors
@@ -100,7 +101,10 @@ def test_the_command_shows_the_cluster_of_its_folder(cluster: StandingCluster) -
         try:
             assert console.stdout is not None
             address = console.stdout.readline().split()[-1]
-            assert 'data-can-break="yes"' in httpx.get(address, follow_redirects=True, timeout=30, trust_env=False).text
+            assert (
+                'data-can-break="yes"'
+                in httpx.get(address, follow_redirects=True, timeout=WAIT_S, trust_env=False).text
+            )
         finally:
             console.terminate()
 

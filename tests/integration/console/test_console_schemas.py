@@ -13,6 +13,7 @@ import httpx
 import pytest
 from harness.console_browser import browser
 from harness.free_ports import free_range
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer
 from klamm.console import site
 from klamm.console.records.contents import Contents
@@ -57,7 +58,7 @@ def cluster() -> Iterator[LocalCluster]:
 
 @pytest.fixture
 def registry(cluster: LocalCluster) -> RegistryClient:
-    return RegistryClient(RegistrySettings(url=cluster.registry_url, timeout_s=60))
+    return RegistryClient(RegistrySettings(url=cluster.registry_url, timeout_s=WAIT_S))
 
 
 def register(registry: RegistryClient, subject: str, schema: str, **more: object) -> dict[str, object]:
@@ -68,7 +69,7 @@ def visit(cluster: LocalCluster, test: Callable[[Visitor], Awaitable[None]], url
     """By default, the console has the cluster's registry; with None, it has none."""
 
     async def main() -> None:
-        settings = None if url is None else RegistrySettings(url=url or cluster.registry_url, timeout_s=60)
+        settings = None if url is None else RegistrySettings(url=url or cluster.registry_url, timeout_s=WAIT_S)
         servers = {"bootstrap_servers": cluster.bootstrap_servers}
         visitors = Visitors(servers, None, with_login=False, contents=Contents(of_cluster=settings))
         try:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Consumer, Producer
 
 pytestmark = pytest.mark.integration
@@ -72,9 +72,9 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
     assert all(first.count(address) == 2 for address in kafka), "in the table, and to copy"
     assert "is already running" in shell.up()
     with Producer(bootstrap_servers=shell.bootstrap_servers) as producer:
-        assert producer.send("kept", b"record").get(timeout=20).offset == 0
+        assert producer.send("kept", b"record").get(timeout=WAIT_S).offset == 0
     # A machine that stood still for a moment may have cost an election, which is over soon.
-    wait_for(lambda: "not healthy" not in shell.run("status", code=None), timeout_s=60)
+    wait_for(lambda: "not healthy" not in shell.run("status", code=None))
     status = shell.status()
     assert status["healthy"], status
     assert status["kafka_bootstrap_servers"] == ",".join(kafka)
@@ -124,7 +124,7 @@ def test_wiped_controller_is_readmitted(shell: Shell) -> None:
         path.unlink()
     shell.run("controller", "readmit", "3")
     shell.run("controller", "start", "3")
-    wait_for(lambda: "not healthy" not in shell.run("status", code=None), timeout_s=60)
+    wait_for(lambda: "not healthy" not in shell.run("status", code=None))
 
 
 @pytest.mark.full

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from harness.klamm_command import KLAMM
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 
@@ -29,7 +29,7 @@ def test_a_consumer_whose_terminal_is_closed_leaves_its_group(
                 assert wait_for(lambda: admin.describe_consumer_groups([fresh_topic])[fresh_topic].members)
                 consumer.send_signal(number)
                 consumer.send_signal(number)  # `timeout` and shells send it twice
-                assert consumer.wait(30) == 0
+                assert consumer.wait(WAIT_S) == 0
             finally:
                 consumer.kill()
         assert not admin.describe_consumer_groups([fresh_topic])[fresh_topic].members

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from harness.migration import migrate
 from harness.samples import run_shell, sample
+from harness.waiting import WAIT_S
 from klamm.broker.bucket.round_objects import OWNS
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
@@ -28,7 +29,7 @@ def run_on(cluster: LocalCluster, commands: str, folder: Path) -> None:
 def run_programs(cluster: LocalCluster, value: bytes, folder: Path) -> None:
     """Writes a record, which the sink must add to its table."""
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-        producer.send("orders", value, partition=0).get(60)
+        producer.send("orders", value, partition=0).get(WAIT_S)
     assert sink("orders", folder / "lake", until_end=True, bootstrap_servers=cluster.bootstrap_servers).records == 1
 
 

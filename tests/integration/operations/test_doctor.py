@@ -15,6 +15,7 @@ import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.raw_client import node_log
+from harness.waiting import WAIT_S
 from klamm import __version__
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.client.operations.clients import connected_clients
@@ -48,8 +49,8 @@ def cluster() -> Iterator[LocalCluster]:
             {"bootstrap.servers": cluster.kafka_bootstrap_servers, "client.id": "hasty", "acks": 1}
         )
         producer.produce("orders", b"no key")
-        assert producer.flush(30) == 0
-        producer.list_topics("ordres", timeout=30)
+        assert producer.flush(WAIT_S) == 0
+        producer.list_topics("ordres", timeout=WAIT_S)
         for _ in range(3):
             send_old_fetch(cluster)
         yield cluster
@@ -64,7 +65,7 @@ def misuse_the_sdk(servers: str) -> None:
         producer.flush()
         producer.abort_transaction()
     with Producer(bootstrap_servers=servers, client_id="large") as producer, pytest.raises(MessageSizeTooLargeError):
-        producer.send("orders", bytes(3000), key=b"k").get(30)
+        producer.send("orders", bytes(3000), key=b"k").get(WAIT_S)
     orders = TopicPartition("orders", 0)
     with Consumer(bootstrap_servers=servers, client_id="reader", group_id="g", enable_auto_commit=False) as consumer:
         consumer.assign([orders])
@@ -78,7 +79,7 @@ def misuse_the_sdk(servers: str) -> None:
 def send_old_fetch(cluster: LocalCluster) -> None:
     host, _, port = cluster.kafka_bootstrap_servers.split(",")[0].rpartition(":")
     request = struct.pack(">hhih", 1, 0, 1, len(HOSTILE)) + HOSTILE.encode()
-    with socket.create_connection((host, int(port)), timeout=30) as connection:
+    with socket.create_connection((host, int(port)), timeout=WAIT_S) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
         assert connection.recv(1) == b""
 
@@ -101,7 +102,7 @@ def test_the_doctor_names_each_client_and_its_remedy(cluster: LocalCluster) -> N
 def test_an_old_client_is_logged_once_with_its_id_and_counted_each_time(cluster: LocalCluster) -> None:
     (line,) = (line for line in node_log(cluster, 1).splitlines() if "Fetch" in line or "fetch version" in line)
     assert "client_warning kind=old_client client_id='<b>old</b>" in line
-    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=30) as response:
+    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=WAIT_S) as response:
         assert 'klamm_client_warnings_total{kind="old_client"} 3' in response.read().decode()
 
 
@@ -127,9 +128,9 @@ def test_connected_clients_are_listed_until_they_leave(cluster: LocalCluster) ->
             Producer(bootstrap_servers=servers, client_id="guest-sdk") as producer,
             closing(confluent_kafka.Consumer({**settings, "group.id": "guests"})) as consumer,
         ):
-            producer.send("lonely", b"record").get(30)
+            producer.send("lonely", b"record").get(WAIT_S)
             # librdkafka closes its first connection once it knows the brokers, and keeps the one to a leader.
-            consumer.get_watermark_offsets(confluent_kafka.TopicPartition("lonely", 0), timeout=30)
+            consumer.get_watermark_offsets(confluent_kafka.TopicPartition("lonely", 0), timeout=WAIT_S)
             found = {each.client_id: each for each in connected_clients(admin.list_connections("GUEST").connections)}
             text = run_klamm("clients", "--client", "guest", "--bootstrap-servers", servers).stdout
         assert set(found) == {name, "guest-sdk"}

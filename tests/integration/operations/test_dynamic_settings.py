@@ -78,7 +78,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
     ]
     with (tmp_path / "log").open("wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
         try:
-            wait_for(lambda: "READY node=" in node.log or process.poll() is not None, timeout_s=120)
+            wait_for(lambda: "READY node=" in node.log or process.poll() is not None)
             assert process.poll() is None, node.log
             yield node
         finally:

@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.deploy.image import health
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -73,14 +73,14 @@ def test_both_registries_serve_the_same_schemas(tmp_path: Path) -> None:
         "SCHEMA_REGISTRY_HTTP_LISTENER": f"127.0.0.1:{http[2]}",
     }
     with container(tmp_path / "node", of_node) as node, container(tmp_path / "registry", of_registry):
-        wait_for(lambda: is_healthy(of_node) and is_healthy(of_registry), timeout_s=90)
+        wait_for(lambda: is_healthy(of_node) and is_healthy(of_registry))
         body = {"schemaType": "JSON", "schema": '{"type":"string"}'}
-        made = httpx.post(f"http://127.0.0.1:{alone}/subjects/orders-value/versions", json=body, timeout=60).json()
-        read = httpx.get(f"http://127.0.0.1:{beside}/schemas/ids/{made['id']}", timeout=60).json()
+        made = httpx.post(f"http://127.0.0.1:{alone}/subjects/orders-value/versions", json=body, timeout=WAIT_S).json()
+        read = httpx.get(f"http://127.0.0.1:{beside}/schemas/ids/{made['id']}", timeout=WAIT_S).json()
         assert read["schema"] == body["schema"]
         registry_beside(node).kill()
         wait_for(lambda: "is started again" in (tmp_path / "node" / "log").read_text())
-        wait_for(lambda: is_healthy(of_node), timeout_s=90)
+        wait_for(lambda: is_healthy(of_node))
         child = registry_beside(node)
     assert not child.is_running()
     assert "SCHEMA_REGISTRY_DEBUG has no effect" in (tmp_path / "registry" / "log").read_text()

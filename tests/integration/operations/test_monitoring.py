@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 import pytest
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 from prometheus_client.parser import text_string_to_metric_families
@@ -26,7 +27,7 @@ def cluster() -> Iterator[LocalCluster]:
 
 
 def read(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=30) as response:
+    with urllib.request.urlopen(url, timeout=WAIT_S) as response:
         text: str = response.read().decode()
     return text
 
@@ -66,7 +67,7 @@ def test_produced_and_consumed_records_are_counted(cluster: LocalCluster) -> Non
         bootstrap_servers=cluster.bootstrap_servers,
         group_id='the "billing"',
         auto_offset_reset="earliest",
-        consumer_timeout_ms=30_000,
+        consumer_timeout_ms=WAIT_MS,
     ) as consumer:
         for _, _ in zip(range(300), consumer, strict=False):
             pass

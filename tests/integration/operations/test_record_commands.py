@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import sample
+from harness.waiting import WAIT_MS
 from klamm.client import Admin, Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import OffsetOutOfRangeError
@@ -73,7 +74,7 @@ def test_a_copy_is_exact(run: Run, plain_cluster: LocalCluster, fresh_topic: str
             producer.send(fresh_topic, value, key, *rest)
     run(f"produce {fresh_topic}-copy --json --keep-partitions", run(f"consume {fresh_topic} -o :end --json"))
     servers = plain_cluster.bootstrap_servers
-    settings: dict[str, Any] = {"auto_offset_reset": "earliest", "consumer_timeout_ms": 60_000}
+    settings: dict[str, Any] = {"auto_offset_reset": "earliest", "consumer_timeout_ms": WAIT_MS}
     with Consumer(f"{fresh_topic}-copy", bootstrap_servers=servers, **settings) as consumer:
         copies = sorted((next(consumer) for _ in records), key=lambda each: -each.partition)
     assert [(each.key, each.value, each.headers, each.partition, each.timestamp) for each in copies] == records

@@ -12,6 +12,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import run_shell, sample
 from harness.server_properties import SERVER_PROPERTIES
+from harness.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -29,6 +30,6 @@ def test_kafkas_own_file_starts_a_node(tmp_path: Path) -> None:
             errors: list[object] = []
             producer = Producer({"bootstrap.servers": f"localhost:{port}"})
             producer.produce("orders", b"1", on_delivery=lambda error, _: errors.append(error))
-            assert producer.flush(60) == 0 and errors == [None]
+            assert producer.flush(WAIT_S) == 0 and errors == [None]
         finally:
             node.kill()

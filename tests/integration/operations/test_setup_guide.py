@@ -18,7 +18,7 @@ import psutil
 import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import run_python, run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from integration.operations.servers import Server, run_client
 
 pytestmark = [
@@ -73,11 +73,11 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> tuple[Computer, dict[str,
         said["backup"] = me.shell(sample("backup"))
         said["restore all"] = me.shell(sample("restore"))
         said["restore"] = me.shell(sample("restore-topic"))
-        with urllib.request.urlopen(f"http://{me.prefix}2:9404/metrics", timeout=60) as page:
+        with urllib.request.urlopen(f"http://{me.prefix}2:9404/metrics", timeout=WAIT_S) as page:
             said["metrics"] = page.read().decode()
         said["children"] = " ".join(str(child) for node in nodes for child in node.children())
         me.shell("kill $(cat node-*/pid)")
-        wait_for(lambda: all(map(has_ended, nodes)), timeout_s=90)
+        wait_for(lambda: all(map(has_ended, nodes)))
     finally:
         for node in nodes:
             with contextlib.suppress(psutil.NoSuchProcess):
@@ -173,10 +173,10 @@ def recover_from_two_machines(me: Computer, servers: list[Server]) -> None:
         server.run(sample("setup-start"))
     third.start(sample("log-dir-lost"))
     for server in servers:
-        wait_for(lambda server=server: "READY" in server.log, timeout_s=90)
+        wait_for(lambda server=server: "READY" in server.log)
     # The leader knows only a quorum of one until the other controllers have announced themselves.
     status = partial(run_klamm, "status", folder=me.folder, environment=me.environment, is_known=True)
-    wait_for(lambda: status().stderr.count("is not in the quorum") == 2, timeout_s=90)
+    wait_for(lambda: status().stderr.count("is not in the quorum") == 2)
     assert status().returncode == 1
     me.klamm("klamm controller add 2\nklamm controller add 3")
     assert HEALTHY in me.klamm("klamm status --wait")

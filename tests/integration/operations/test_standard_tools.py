@@ -13,6 +13,7 @@ import grpc
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 
@@ -49,7 +50,7 @@ def test_reflection_and_health(cluster: LocalCluster, node: str, service: str, m
         assert method in {each.name for each in found.method}
         health = health_pb2_grpc.HealthStub(channel)
         for name in ("", service):
-            response = health.Check(health_pb2.HealthCheckRequest(service=name), timeout=10)
+            response = health.Check(health_pb2.HealthCheckRequest(service=name), timeout=WAIT_S)
             assert response.status == health_pb2.HealthCheckResponse.SERVING
 
 

@@ -14,7 +14,7 @@ import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
-from harness.waiting import COMMAND_TIMEOUT_S, wait_for
+from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
 
@@ -74,12 +74,12 @@ def look_at_console(reader: Reader, command: str) -> str:
         assert console.stdout is not None
         try:
             address = console.stdout.readline().split()[-1]
-            with browser.open(address, timeout=30) as response:
+            with browser.open(address, timeout=WAIT_S) as response:
                 visit = response.url.rstrip("/")  # each visit has a path of its own
-            with browser.open(f"{visit}/topics", timeout=30) as response:
+            with browser.open(f"{visit}/topics", timeout=WAIT_S) as response:
                 page: str = response.read().decode()
             console.send_signal(signal.SIGINT)
-            console.wait(30)
+            console.wait(WAIT_S)
         finally:
             console.kill()
     return page

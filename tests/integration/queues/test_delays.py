@@ -17,7 +17,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from harness.plain_records import PlainClient
 from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_MS, WAIT_MS, wait_for
 from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto import records_pb2 as pb
@@ -70,7 +70,7 @@ def test_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, 
 def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
     queue, audit = klamm.queue("mailers", "mails", attempts=3, backoff_s=600), klamm.queue("audit", "mails")
     klamm.topic("mails").seed(["ann"])
-    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=30_000) as worker:
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as worker:
         with pytest.raises(KafkaError, match="366"):
             (job := next(worker)).release(delay=timedelta(days=367))
         job.release(delay=timedelta(days=2)).get()
@@ -92,7 +92,7 @@ def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm:
             klamm.time.advance(minutes=20)
     queue.wait_drained()
     assert [each.delivery_count for each in queue.dead_letters()] == [3]
-    with ShareConsumer("mails", group_id="audit", consumer_timeout_ms=30_000) as worker:
+    with ShareConsumer("mails", group_id="audit", consumer_timeout_ms=WAIT_MS) as worker:
         next(worker).accept()
         audit.wait_drained()
     assert len(klamm.topic("mails").records()) == 4
@@ -102,7 +102,7 @@ def test_a_worker_cannot_delay_a_job_of_a_topic_without_a_ladder(klamm: Kit) -> 
     with Admin() as admin:
         admin.ensure_queue("plain", delays=False)
     klamm.topic("plain").seed(["ann", "ben"])
-    with ShareConsumer("plain", group_id="plain", concurrency=2, consumer_timeout_ms=30_000) as worker:
+    with ShareConsumer("plain", group_id="plain", concurrency=2, consumer_timeout_ms=PROMPT_MS) as worker:
         first, second = next(worker), next(worker)
         refused, accepted = first.release(delay=3600), second.accept()
         accepted.get()
@@ -198,7 +198,7 @@ def test_a_reader_delays_jobs_only_in_the_topics_of_its_queue(secure_cluster: Lo
         admin.ensure_queue(queue, topics=[own])
         admin.ensure_queue(other)
         reader = secure_cluster.client_settings("klamm")
-        with ShareConsumer(own, other, group_id=queue, consumer_timeout_ms=30_000, **reader) as worker:
+        with ShareConsumer(own, other, group_id=queue, consumer_timeout_ms=WAIT_MS, **reader) as worker:
             producer.send(own, b"").get()
             next(worker).release(delay=3600).get()
             producer.send(other, b"").get()

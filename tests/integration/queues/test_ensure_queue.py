@@ -7,7 +7,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, wait_for
 from klamm.client import Admin, ConfigResource, NewTopic, ShareConsumer
 from klamm.client.operations.queues import queue_settings
 from klamm.deploy.local import LocalCluster
@@ -34,7 +34,7 @@ def test_many_callers_make_one_queue_and_later_ones_change_nothing(klamm: Kit) -
         assert list(queue_settings(admin, "mails").values()) == values.split()
         assert (retention_days(admin, "mails"), retention_days(admin, "dlq.mails")) == (14, 30)
 
-        with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=30_000) as worker:
+        with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as worker:
             next(worker).accept().get()
             admin.ensure_queue("mails", attempts=3)
             admin.create_topics([NewTopic("old", topic_configs={"retention.ms": str(90 * 86_400_000)})])

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, ConfigResource, Job, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
@@ -51,7 +52,7 @@ def worker_that_holds_the_gil(arguments: str = "") -> Iterator[subprocess.Popen[
 
 
 def next_job(queue: ShareConsumer) -> Job:
-    job = queue.poll(60_000)
+    job = queue.poll(WAIT_MS)
     assert job is not None
     return job
 
@@ -114,7 +115,7 @@ def test_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> Non
             values = [f"{name} {partition}".encode() for partition in range(3)]
             for partition, value in enumerate(values):
                 producer.send("mails", value, partition=partition)
-            cluster.wait_until(lambda: all(runs[value] for value in values), timeout_s=60)
+            cluster.wait_until(lambda: all(runs[value] for value in values), timeout_s=WAIT_S)
 
         def is_in_sync() -> bool:
             partitions = [cluster.partition("mails", number) for number in range(3)]
@@ -135,7 +136,7 @@ def test_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> Non
                     stop(cluster, broker)
                     send_to_each_partition(f"short after {broker}")  # so each new leader has begun to deliver
                     cluster.start_node(broker)
-                    cluster.wait_until(is_in_sync, timeout_s=60)
+                    cluster.wait_until(is_in_sync, timeout_s=WAIT_S)
             finally:
                 one.stop_taking()
                 other.stop_taking()
@@ -143,4 +144,4 @@ def test_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> Non
                 thread.result()
             assert [value for value, count in runs.items() if count > 1] == []
             for job in long_jobs:
-                job.accept().get(60)
+                job.accept().get(WAIT_S)

@@ -18,7 +18,7 @@ import confluent_kafka
 import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import KAFKA_SERVERS, sample
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_MS, PROMPT_S, WAIT_MS, WAIT_S, wait_for
 from klamm.client import (
     Admin,
     AsyncShareConsumer,
@@ -50,7 +50,7 @@ def worker(**arguments: Any) -> ShareConsumer:
 
 
 def next_job(queue: ShareConsumer) -> Job:
-    job = queue.poll(30_000)
+    job = queue.poll(PROMPT_MS)
     assert job is not None
     return job
 
@@ -112,7 +112,7 @@ def test_a_record_that_cannot_be_deserialized_is_released_and_the_loop_can_go_on
 
 
 def test_threads_of_two_consumers_share_the_jobs_and_each_is_done_once(klamm: Kit) -> None:
-    mails, done, all_at_work = klamm.topic("mails", 3), list[int](), threading.Barrier(4, timeout=30)
+    mails, done, all_at_work = klamm.topic("mails", 3), list[int](), threading.Barrier(4, timeout=WAIT_S)
 
     def work(queue: ShareConsumer) -> None:
         for count, job in enumerate(queue):
@@ -130,7 +130,8 @@ def test_threads_of_two_consumers_share_the_jobs_and_each_is_done_once(klamm: Ki
             queue.stop_taking()
         for thread in threads:
             thread.result()
-        wait_for(lambda: not admin.describe_share_groups(["mailers"])["mailers"].members)  # before they are closed
+        # They leave the group before they are closed.
+        wait_for(lambda: not admin.describe_share_groups(["mailers"])["mailers"].members, timeout_s=PROMPT_S)
         assert sorted(done) == list(range(1000))
         assert [each.lag for each in admin.list_share_group_offsets("mailers").values()] == [0, 0, 0]
 
@@ -183,7 +184,7 @@ def test_a_worker_reports_a_job_whose_lock_the_broker_cannot_renew(klamm: Kit) -
     with worker(on_lost=lost.append, concurrency=2) as queue:
         mails.seed(["in work"])
         job = next_job(queue)
-        wait_for(lambda: lost)
+        wait_for(lambda: lost, timeout_s=PROMPT_S)
         assert job.is_lost and lost[0][:3] == ("mails", 0, 0)
         again = next_job(queue)
         assert (again.value, again.delivery_count) == (b"in work", 2)
@@ -266,7 +267,7 @@ def test_a_job_that_blocks_the_event_loop_outlasts_its_lock_and_its_login() -> N
 async def _extend_with_the_login_of_another_user(*users: dict[str, Any]) -> None:
     own, other = (Channels("test", admin_config(arguments)) for arguments in users)
     [address] = admin_config(users[0]).bootstrap_servers
-    stream = await JobStream.join(own, address, Subscription(group="mailers", topics=["mails"]), 30_000)
+    stream = await JobStream.join(own, address, Subscription(group="mailers", topics=["mails"]), WAIT_MS)
     stream.send(TakeJobsRequest(login_token=await other.new_token(address, 30_000), stop=True))
     responses: list[TakeJobsResponse] = []
     assert "the login has ended" in str(await stream.run(responses.append)) and responses == []

@@ -16,8 +16,9 @@ from pathlib import Path
 
 import pytest
 from harness.raw_client import node_log
+from harness.waiting import WAIT_S
 from integration.acked_records import AckedRecords
-from integration.refused_node import EXIT_SECONDS, run_node
+from integration.refused_node import run_node
 from klamm.client import Admin, NewTopic
 from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.process.system_clock import SystemClock
@@ -250,11 +251,11 @@ def test_a_damaged_controller_is_readmitted_as_its_error_advises(
     path.write_bytes(_flip_first_entry(bytearray(path.read_bytes())))
     assert "--set-aside" in _start_and_fail(cluster, victim)
     command = [sys.executable, "-m", "klamm.controller.format", "readmit", "--set-aside", "--config"]
-    done = subprocess.run([*command, str(node.config_path)], capture_output=True, text=True, timeout=EXIT_SECONDS)
+    done = subprocess.run([*command, str(node.config_path)], capture_output=True, text=True, timeout=WAIT_S)
     assert done.returncode == 0, done.stderr
     assert list(node.data_folder.glob(f"set-aside-*/{JOURNAL}")), "the damaged files are kept"
     cluster.start_node(victim)
-    deadline = time.monotonic() + EXIT_SECONDS
+    deadline = time.monotonic() + WAIT_S
     while not (response := cluster.observer.ask_controller(node)) or not response.voter:
         assert time.monotonic() < deadline, "it was not admitted"
         _change_metadata(cluster, 1)

@@ -11,7 +11,7 @@ from harness.console_browser import browser
 from harness.keyed_logs import keyed_batch
 from harness.klamm_command import run_klamm
 from harness.plain_records import PlainClient, error_of
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaProducer
 from kafka.errors import PolicyViolationError
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer, ShareConsumer
@@ -43,7 +43,7 @@ def test_a_copy_can_be_read_and_verified_but_not_written(plain_cluster: LocalClu
                 assert job.record.offset == offset
     producer = KafkaProducer(bootstrap_servers=plain_cluster.kafka_bootstrap_servers)
     with pytest.raises(PolicyViolationError):
-        producer.send(fresh_topic, b"new").get(30)
+        producer.send(fresh_topic, b"new").get(WAIT_S)
     producer.close()
     for command in (("status",), ("topics", "describe", fresh_topic), ("verify", fresh_topic)):
         done = run_klamm(*command, environment={"KLAMM_BOOTSTRAP_SERVERS": servers}, is_known=True)
@@ -54,7 +54,7 @@ def test_the_console_and_the_metrics_show_a_copy(plain_cluster: LocalCluster, fr
     def copies() -> float:
         lines = []
         for url in plain_cluster.metrics_urls:
-            with urlopen(url, timeout=30) as page:
+            with urlopen(url, timeout=WAIT_S) as page:
                 lines += [line for line in page if line.startswith(b"klamm_copy_partitions")]
         return sum(float(line.split()[-1]) for line in lines)
 

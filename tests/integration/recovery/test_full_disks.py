@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 from harness.raw_client import node_log, raw_broker
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.waiting import WAIT_S
 from integration.acked_records import AckedRecords, wait_for_isr
 from kafka import KafkaProducer
 from klamm.cli.app import app
@@ -130,7 +131,7 @@ def test_everything_rests_while_all_disks_are_full_and_goes_on_with_space(cluste
     # A topic is deleted: the waiting record is written, and nothing is lost.
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.delete_topics(["big"])
-    assert waiting.get(timeout=60).offset == 10
+    assert waiting.get(timeout=WAIT_S).offset == 10
     producer.close()
     orders.assert_all_there()
     wait_for_isr(cluster, "orders", BROKERS)

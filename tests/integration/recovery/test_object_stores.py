@@ -14,7 +14,7 @@ import yaml
 from harness.free_ports import free_range
 from harness.repository import ROOT
 from harness.s3_servers import SERVERS, S3Server, SeaweedFs, running, store_with
-from harness.waiting import wait_for
+from harness.waiting import WAIT_MS, wait_for
 from klamm.broker.bucket.store import BucketError, MissingObjectError, Store
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
 from klamm.deploy.image.environment import node_settings
@@ -121,7 +121,7 @@ def test_a_broker_serves_the_history_from_a_server(server: S3Server, monkeypatch
         finally:
             server.resume()
         cluster.wait_until(lambda: not is_reported())
-        with Consumer(bootstrap_servers=servers, auto_offset_reset="earliest", consumer_timeout_ms=30_000) as consumer:
+        with Consumer(bootstrap_servers=servers, auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS) as consumer:
             consumer.assign([TopicPartition("t", 0)])
             assert [next(consumer).value for _ in values] == values
 
@@ -181,7 +181,7 @@ def test_each_worker_of_a_combined_node_uploads_its_partitions(tmp_path: Path) -
     command = [sys.executable, "-P", "-m", "klamm.deploy.node", "--config", str(config), "--new-quorum"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL) as node:
         try:
-            wait_for(lambda: any(bucket.glob("*/rounds/*")) or node.poll() is not None, timeout_s=90)
+            wait_for(lambda: any(bucket.glob("*/rounds/*")) or node.poll() is not None)
             servers = f"127.0.0.1:{port + 2}"
             with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
                 wait_for(lambda: [each.fenced for each in admin.describe_cluster().brokers] == [False, False])

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 
@@ -25,7 +26,7 @@ def _create_and_write(cluster: LocalCluster, topic: str) -> None:
 
 def _write(cluster: LocalCluster, topic: str) -> int:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-        return producer.send(topic, b"record").get(timeout=60).offset
+        return producer.send(topic, b"record").get(timeout=WAIT_S).offset
 
 
 @pytest.mark.rules("43")

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from harness.s3_servers import running
 from harness.samples import sample
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.standing_cluster import StandingCluster
@@ -35,7 +36,7 @@ def _follow(commands: str) -> str:
 
 
 def _values(servers: str, count: int) -> list[tuple[int, bytes]]:
-    with Consumer(bootstrap_servers=servers, isolation_level="read_committed", consumer_timeout_ms=60_000) as consumer:
+    with Consumer(bootstrap_servers=servers, isolation_level="read_committed", consumer_timeout_ms=WAIT_MS) as consumer:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
         return [(record.offset, record.value) for _, record in zip(range(count), consumer, strict=False)]
@@ -43,7 +44,7 @@ def _values(servers: str, count: int) -> list[tuple[int, bytes]]:
 
 def _write(servers: str, value: bytes) -> None:
     with Producer(bootstrap_servers=servers) as producer:
-        producer.send("orders", value).get(timeout=60)
+        producer.send("orders", value).get(timeout=WAIT_S)
 
 
 @pytest.mark.rules("B14")
@@ -60,7 +61,7 @@ def test_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> No
             producer.send_offsets_to_transaction({ORDERS: 1}, "billing")
             producer.commit_transaction()
             producer.begin_transaction()
-            producer.send("orders", b"open").get(timeout=60)
+            producer.send("orders", b"open").get(timeout=WAIT_S)
             cluster.stop()
             assert "Restored the cluster" in cluster.restore_from_bucket()
             with pytest.raises(ProducerFencedError):
@@ -83,7 +84,7 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         for value in (b"done", b"waits"):
             _write(cluster.bootstrap_servers, value)
         with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
-            job = worker.poll(60_000)
+            job = worker.poll(WAIT_MS)
             assert job is not None
             with job:
                 assert job.record.value == b"done"
@@ -112,7 +113,7 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         cluster.start()
         cluster.wait_until(lambda: cluster.describe().healthy)
         with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
-            job = worker.poll(60_000)
+            job = worker.poll(WAIT_MS)
             assert job is not None and job.record.value == b"waits"
         assert old_id in _klamm("restore", url, "--list", f"--cluster={new_id}")
 

@@ -8,6 +8,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_S
 from klamm.client import Producer
 from klamm.deploy.local import LocalCluster
 
@@ -25,7 +26,7 @@ def register(registry_url: str, schema: str) -> int:
 def test_a_registry_that_is_newer_than_the_backup_gives_no_id_again(tmp_path: Path) -> None:
     with LocalCluster(1, 1, combined=True) as lost:
         with Producer(bootstrap_servers=lost.bootstrap_servers) as producer:
-            producer.send("orders", b"order").get(60)
+            producer.send("orders", b"order").get(WAIT_S)
         assert run_klamm("backup", str(tmp_path), "--bootstrap-servers", lost.bootstrap_servers).returncode == 0
         lost_id = register(lost.add_registry(), "string")
 

@@ -12,10 +12,10 @@ from urllib.request import urlopen
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from harness.klamm_command import run_klamm
-from harness.migration import WAIT_S, KafkaSide, migrate
+from harness.migration import KafkaSide, migrate
 from harness.record_batches import record_batch
 from harness.samples import run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, ClientQuota, ConfigResource, NewTopic, OffsetAndMetadata, Producer, TopicPartition
 from klamm.client.queue_settings import ATTEMPTS
 from klamm.deploy.local import LocalCluster

@@ -32,7 +32,7 @@ from harness.identity_provider import AUDIENCE, ISSUER, IdentityProvider
 from harness.klamm_command import KLAMM
 from harness.repository import ROOT
 from harness.samples import run_python, run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, WAIT_S, wait_for
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.transport.tls.authority import CertificateAuthority
@@ -94,7 +94,9 @@ class Setup:
             tls.load_cert_chain(key)
         method, path = request.split()
         login = None if user is None else (user, PASSWORD)
-        return httpx.request(method, self.url + path, json=body, auth=login, headers=headers, verify=tls, timeout=60)
+        return httpx.request(
+            method, self.url + path, json=body, auth=login, headers=headers, verify=tls, timeout=WAIT_S
+        )
 
 
 @pytest.fixture(scope="module")
@@ -220,7 +222,7 @@ def test_each_kind_of_login_names_the_same_user_and_can_be_wrong(setup: Setup) -
     ]
     assert [setup.ask(user, *register).status_code for user in (ann, "nobody", None)] == [200, 401, 401]
     setup.cluster.remove_user(ann)
-    wait_for(lambda: setup.ask(ann, *register).status_code == 401)
+    wait_for(lambda: setup.ask(ann, *register).status_code == 401, timeout_s=PROMPT_S)
 
 
 def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_right(setup: Setup) -> None:
@@ -232,7 +234,7 @@ def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_right(setup: Setup) -
 
     assert status("10.0.0.7") == 200
     setup.shell("klamm acls add --deny-principal User:roaming --operation Write --topic hosts --deny-host 10.0.0.7")
-    wait_for(lambda: status("10.0.0.7") == 403)
+    wait_for(lambda: status("10.0.0.7") == 403, timeout_s=PROMPT_S)
     assert status("10.0.0.8") == 200
 
 

@@ -21,6 +21,7 @@ from confluent_kafka.schema_registry.avro import AsyncAvroDeserializer, AsyncAvr
 from confluent_kafka.serialization import StringDeserializer, StringSerializer
 from harness.klamm_command import run_klamm
 from harness.samples import sample
+from harness.waiting import WAIT_MS
 from klamm.client import (
     Admin,
     AsyncConsumer,
@@ -237,9 +238,11 @@ def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None
             async with AsyncConsumer(
                 "async", bootstrap_servers=servers, auto_offset_reset="earliest", **reading
             ) as consumer:
-                assert [(each.key, each.value) for each in (await consumer.poll(30_000))[partition]] == [("ann", order)]
+                assert [(each.key, each.value) for each in (await consumer.poll(WAIT_MS))[partition]] == [
+                    ("ann", order)
+                ]
                 with pytest.raises(BadRecordError):
-                    await consumer.poll(30_000)
+                    await consumer.poll(WAIT_MS)
                 assert await consumer.position(partition) == 1
                 consumer.seek(partition, 2)
                 assert (await consumer.getone()).key == "bob" and await consumer.position(partition) == 3

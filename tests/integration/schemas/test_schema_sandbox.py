@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, wait_for
 from klamm.schemas import worker_process
 from klamm.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
 from klamm.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType
@@ -82,7 +82,7 @@ def is_running(pid: str) -> bool:
 
 def wait_until_nothing_is_left(spinning: Path) -> None:
     *pids, folder = spinning.read_text().split()
-    wait_for(lambda: not any(map(is_running, pids)) and not Path(folder).exists())
+    wait_for(lambda: not any(map(is_running, pids)) and not Path(folder).exists(), timeout_s=PROMPT_S)
 
 
 def test_every_function_with_asyncio() -> None:
@@ -173,4 +173,4 @@ def test_an_idle_worker_has_no_folder_that_a_kill_of_all_processes_would_leave(
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with BlockingSandbox() as sandbox:
         sandbox.check(STRING)
-        wait_for(lambda: not list(tmp_path.glob("klamm-schemas-*")), timeout_s=10)
+        wait_for(lambda: not list(tmp_path.glob("klamm-schemas-*")))

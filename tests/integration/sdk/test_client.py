@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 
 import pytest
+from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, DeliveryFuture, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
@@ -29,11 +30,11 @@ def test_records_are_written_once_while_leaders_fail_under_load() -> None:
                     _wait_for_progress(sent)
                     fault(cluster)
                     _wait_for_progress(sent)
-                    cluster.wait_until(lambda: _is_in_sync(cluster), timeout_s=30)
+                    cluster.wait_until(lambda: _is_in_sync(cluster), timeout_s=WAIT_S)
             finally:
                 stop.set()
                 load.join()
-            producer.flush(30)
+            producer.flush(WAIT_S)
         for futures in sent:
             assert [future.get(0).offset for future in futures] == list(range(len(futures)))
         _read_back(cluster, [len(futures) for futures in sent])
@@ -56,7 +57,7 @@ def _wait_for_progress(sent: list[list[DeliveryFuture]]) -> None:
 
 
 def _until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + WAIT_S
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.01)
@@ -89,7 +90,7 @@ def _read_back(cluster: LocalCluster, counts: list[int]) -> None:
         consumer.assign([TopicPartition("orders", partition) for partition in range(PARTITIONS)])
         ends = consumer.end_offsets(consumer.assignment())
         assert [ends[TopicPartition("orders", partition)] for partition in range(PARTITIONS)] == counts
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + WAIT_S
         while sum(map(len, seen)) < sum(counts) and time.monotonic() < deadline:
             for partition, records in consumer.poll(500).items():
                 seen[partition.partition] += [record.value for record in records]

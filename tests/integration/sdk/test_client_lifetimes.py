@@ -39,6 +39,7 @@ def attempt(*calls):
 def run(program: str) -> subprocess.CompletedProcess[str]:
     """Runs a program, which finds the cluster of the fixture in its environment."""
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", PRELUDE + dedent(program)]
+    # A program that waits for the `linger_ms` of its producer must exceed this limit.
     ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode == 0, ended.stderr
     return ended

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import sample
+from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, KafkaError, NewTopic, Producer, ProducerFencedError, TransactionAbortedError
 from klamm.deploy.local import LocalCluster
 
@@ -106,7 +107,7 @@ def test_a_process_that_was_replaced_commits_nothing_more(plain_cluster: LocalCl
     settings = {"bootstrap_servers": plain_cluster.bootstrap_servers, "transactional_id": fresh_topic}
     with Producer(**settings) as old, Producer(**settings) as new:
         old.begin_transaction()
-        old.send(fresh_topic, b"old").get(30)
+        old.send(fresh_topic, b"old").get(WAIT_S)
         with new.transaction():
             new.send(fresh_topic, b"new")
         with pytest.raises(ProducerFencedError):
@@ -158,7 +159,7 @@ def test_operators_find_and_end_what_keeps_readers_waiting(plain_cluster: LocalC
     ):
         for by_partition in (True, False):
             dead.begin_transaction()
-            dead.send(fresh_topic, b"open").get(30)
+            dead.send(fresh_topic, b"open").get(WAIT_S)
             shown = klamm(*find, "--older-than", "0")
             assert f"klamm transactions abort --bootstrap-servers {servers} {fresh_topic}" in shown
             assert "dead one" in shown

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import (
     Admin,
     CommitFailedError,
@@ -96,7 +96,7 @@ class Worker(ConsumerRebalanceListener):
 
     def close(self) -> None:
         self._ends.set()
-        self._thread.join(60)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
         assert not self.failures, self.failures
 
@@ -122,7 +122,7 @@ class Load:
                 futures = [producer.send(self._topic, value) for value in values]
                 for value, future in zip(values, futures, strict=True):
                     try:
-                        future.get(timeout=60)
+                        future.get(timeout=WAIT_S)
                         self.acked.add(value)
                     except KafkaError as error:
                         self.failures.append(error)
@@ -130,7 +130,7 @@ class Load:
 
     def close(self) -> None:
         self._ends.set()
-        self._thread.join(90)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
         assert not self.failures, self.failures[:3]
 
@@ -163,7 +163,7 @@ class CommittedOffsets:
 
     def close(self) -> None:
         self._ends.set()
-        self._thread.join(60)
+        self._thread.join(WAIT_S)
         assert self.last, "nothing was ever committed"
         assert not self.backward, self.backward
 
@@ -191,23 +191,23 @@ def test_brokers_die_under_a_group_and_no_acked_record_is_missed(
     load = Load(cluster, "jobs")
     watch = None
     try:
-        wait_for(lambda: shared_out(workers), timeout_s=40)
+        wait_for(lambda: shared_out(workers))
         watch = CommittedOffsets(cluster)
         first = coordinator_of(cluster)
         for broker in [first, *(number for number in (1, 2, 3) if number != first)]:
             before = len(seen)
             cluster.kill(broker)
-            wait_for(lambda before=before: len(seen) > before + 500, timeout_s=40)  # type: ignore[misc]
+            wait_for(lambda before=before: len(seen) > before + 500)  # type: ignore[misc]
             cluster.start_node(broker)
-            wait_for(lambda: shared_out(workers), timeout_s=40)
+            wait_for(lambda: shared_out(workers))
             cluster.wait_until(
                 lambda: all(len(found.isr) == 3 for n in range(PARTITIONS) if (found := cluster.partition("jobs", n))),
                 what="full ISRs",
             )
         workers.pop().close()
-        wait_for(lambda: shared_out(workers), timeout_s=40)
+        wait_for(lambda: shared_out(workers))
         load.close()
-        wait_for(lambda: load.acked <= set(seen), timeout_s=40)
+        wait_for(lambda: load.acked <= set(seen))
     finally:
         for part in (load, *workers, *([] if watch is None else [watch])):
             part.close()
@@ -221,20 +221,20 @@ def test_two_share_one_leaves_and_a_restart_goes_on(cluster: LocalCluster) -> No
     seen: Counter[bytes] = Counter()
     one, two = (Worker(cluster, "jobs", seen, auto=True, strategy="range") for _ in range(2))
     try:
-        wait_for(lambda: shared_out([one, two]), timeout_s=40)
+        wait_for(lambda: shared_out([one, two]))
         with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
             for number in range(300):
                 producer.send("jobs", b"%d" % number)
-        wait_for(lambda: len(seen) == 300, timeout_s=40)
+        wait_for(lambda: len(seen) == 300)
         two.close()
-        wait_for(lambda: shared_out([one]), timeout_s=40)
+        wait_for(lambda: shared_out([one]))
     finally:
         one.close()
         two.close()
     read: dict[TopicPartition, list[ConsumerRecord]] = {}
     assert set(seen.values()) == {1}, "each record once: both committed before they left"
     with Consumer("jobs", bootstrap_servers=cluster.bootstrap_servers, group_id=GROUP) as consumer:
-        wait_for(lambda: (read.update(consumer.poll(100)), len(consumer.assignment()) == PARTITIONS)[1], timeout_s=40)
+        wait_for(lambda: (read.update(consumer.poll(100)), len(consumer.assignment()) == PARTITIONS)[1])
         assert sum(consumer.position(partition) for partition in consumer.assignment()) == 300
         assert not read and not consumer.poll(500), "a restart goes on where the group was"
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:

@@ -16,7 +16,7 @@ import pytest
 from harness.fake_controllers import until
 from harness.free_ports import free_range
 from harness.repository import ROOT
-from harness.waiting import COMMAND_TIMEOUT_S
+from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
 from klamm.testing import Kit
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -140,7 +140,7 @@ def web_service(klamm: Kit) -> Iterator[Any]:
     port = free_range(1)
     service = klamm.run(example("fastapi_service.py"), restart=False, env={"PORT": port})
     service.wait_for_output("Uvicorn running")
-    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=60) as client:
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=WAIT_S) as client:
         yield client
     service.stop()
     assert "Application shutdown complete" in service.output

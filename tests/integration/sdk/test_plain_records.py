@@ -12,7 +12,7 @@ from uuid import uuid4
 import grpc
 import pytest
 from harness.plain_records import PlainClient, error_of, logged_in
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, WAIT_S, wait_for
 from klamm.client import AccessControlFilter, Admin, ClientQuota, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.proto import records_pb2 as pb
@@ -71,7 +71,7 @@ def test_every_broker_writes_and_reads_every_partition(admin: Admin, clients: di
 
 def test_a_request_may_be_compressed(admin: Admin, clients: dict[int, PlainClient]) -> None:
     request = pb.PublishRequest(topic=new_topic(admin, 1), records=[pb.NewRecord(value=b"a" * 10_000)])
-    clients[1].stub.Publish(request, compression=grpc.Compression.Gzip, timeout=60)
+    clients[1].stub.Publish(request, compression=grpc.Compression.Gzip, timeout=WAIT_S)
     assert [each.value for each in clients[2].read_all(request.topic, partition=0)] == [b"a" * 10_000]
 
 
@@ -173,9 +173,9 @@ def test_a_worker_gets_what_it_asks_for_and_holds_no_more(
     second.leave()
     assert [each.error_code for each in second.results] == [NONE]
     assert not first.jobs and not second.jobs
-    wait_for(lambda: admin.describe_share_groups([topic])[topic].state == "Empty")
+    wait_for(lambda: admin.describe_share_groups([topic])[topic].state == "Empty", timeout_s=PROMPT_S)
     assert [each.lag for each in admin.list_share_group_offsets(topic).values()] == [0, 0, 0]
-    with urlopen(plain_cluster.metrics_urls[0], timeout=30) as metrics:
+    with urlopen(plain_cluster.metrics_urls[0], timeout=WAIT_S) as metrics:
         assert b'request="TakeJobs"' in metrics.read()
 
 
@@ -273,7 +273,7 @@ def test_rights_and_quotas_hold_for_open_streams(secure_cluster: LocalCluster) -
             def is_refused() -> bool:
                 return client.stub.Read.future(pb.ReadRequest(topic=topic)).code() is grpc.StatusCode.PERMISSION_DENIED
 
-            wait_for(is_refused)
+            wait_for(is_refused, timeout_s=PROMPT_S)
             with pytest.raises(grpc.RpcError, match=f"User:{user} needs Read on the group {topic}"):
                 worker.take()
         admin.alter_client_quotas([ClientQuota({"user": user}, {"producer_byte_rate": None})])
@@ -292,7 +292,10 @@ def test_calls_that_wait_get_nothing_after_their_user_is_removed(secure_cluster:
         worker = client.join(topic, topic)
         worker.send(take=1_000)
         cluster.remove_user(user)
-        wait_for(lambda: client.stub.Read.future(pb.ReadRequest(topic=topic)).code() is not grpc.StatusCode.OK)
+        wait_for(
+            lambda: client.stub.Read.future(pb.ReadRequest(topic=topic)).code() is not grpc.StatusCode.OK,
+            timeout_s=PROMPT_S,
+        )
         producer.publish(topic, pb.NewRecord(value=b"secret"))
         with pytest.raises(grpc.RpcError, match="the login has ended"):
             worker.next_job()

@@ -14,7 +14,7 @@ import grpc
 import pytest
 from harness.free_ports import free_range
 from harness.samples import run_shell
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, Consumer, Producer, SaslAuthenticationFailedError, TopicPartition
 from klamm.proto.broker_pb2 import LoginRequest, MetadataRequest
 from klamm.proto.broker_pb2_grpc import BrokerStub
@@ -69,7 +69,7 @@ def test_a_client_outside_is_told_only_addresses_that_it_can_reach(tmp_path: Pat
         assert "healthy" in run_shell(f"klamm status --wait --bootstrap-servers {outside}", tmp_path)
         for address, serves_nodes in ((inside, True), (outside, False)):
             with grpc.insecure_channel(address) as channel:
-                status = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=20).code()
+                status = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=WAIT_S).code()
             assert (status is not grpc.StatusCode.UNIMPLEMENTED) is serves_nodes
 
 
@@ -119,10 +119,10 @@ def test_a_login_at_one_listener_does_not_open_the_other(tmp_path: Path) -> None
             stubs = [BrokerStub(first), BrokerStub(second)]
             password = LoginMessage("PLAIN", b"\0ann\0a-long-secret").metadata()
             for issuer in stubs:
-                token = issuer.Login(LoginRequest(), metadata=password, timeout=20).token
+                token = issuer.Login(LoginRequest(), metadata=password, timeout=WAIT_S).token
                 bearer = [("authorization", f"Bearer {token}")]
                 for stub in stubs:
-                    status = stub.GetMetadata.future(MetadataRequest(), metadata=bearer, timeout=20).code()
+                    status = stub.GetMetadata.future(MetadataRequest(), metadata=bearer, timeout=WAIT_S).code()
                     assert status is (grpc.StatusCode.OK if stub is issuer else grpc.StatusCode.UNAUTHENTICATED)
 
 

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
+from harness.waiting import WAIT_MS
 from klamm.client import KafkaError
 from klamm.client.tracing import AsyncConsumer, AsyncProducer, Consumer, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
@@ -97,7 +98,7 @@ def test_asyncio(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
         async with AsyncProducer(**settings) as producer:
             await producer.send_and_wait("letters", b"dear")
         async with AsyncConsumer("letters", **settings, auto_offset_reset="earliest") as consumer:
-            for records in (await consumer.poll(30_000)).values():
+            for records in (await consumer.poll(WAIT_MS)).values():
                 for record in records:
                     with consumer.processing(record):
                         pass

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 from harness.samples import KAFKA_SERVERS, sample
+from harness.waiting import WAIT_S
 from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
@@ -35,7 +36,7 @@ def test_each_order_gets_one_invoice(program: str, monkeypatch: pytest.MonkeyPat
             Producer(bootstrap_servers=cluster.bootstrap_servers) as producer,
             Consumer("invoices", auto_offset_reset="earliest", **settings) as invoices,
         ):
-            producer.send("orders", b"order 0", key=b"0").get(60)  # creates the topic
+            producer.send("orders", b"order 0", key=b"0").get(WAIT_S)  # creates the topic
             found: list[bytes] = []
             for last, how in ((100, signal.SIGKILL), (200, signal.SIGINT), (300, signal.SIGINT)):
                 running = subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True)
@@ -49,7 +50,7 @@ def test_each_order_gets_one_invoice(program: str, monkeypatch: pytest.MonkeyPat
                         found += [record.value for records in invoices.poll(100).values() for record in records]
                 finally:
                     running.send_signal(how)
-                    errors = running.communicate(timeout=60)[1]
+                    errors = running.communicate(timeout=WAIT_S)[1]
                 assert errors.endswith("KeyboardInterrupt\n") or how is signal.SIGKILL
             assert sorted(found) == sorted(b"invoice for order %d" % number for number in range(300))
 
@@ -64,7 +65,7 @@ def test_a_program_with_confluent_kafka_ends_if_its_transaction_takes_too_long(k
             commit.wait()
             klamm.time.advance(seconds=61)
             commit.release()
-            assert "_FENCED" in first.communicate(timeout=60)[1]
+            assert "_FENCED" in first.communicate(timeout=WAIT_S)[1]
         finally:
             first.kill()
     klamm.run([sys.executable, "-c", program])

@@ -13,6 +13,7 @@ from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionT
 from confluent_kafka.admin import ResourceType as KafkaResourceType
 from harness.klamm_command import run_klamm
 from harness.samples import sample
+from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import ConfigResource, Consumer, NewTopic, Producer, ShareConsumer
 from klamm.client.admin import Admin
 from klamm.cluster.settings.node_config import parse_properties
@@ -47,7 +48,7 @@ def test_an_acl_from_the_command_line_is_seen_by_kafkas_clients_and_takes_effect
     everything = AclBindingFilter(
         KafkaResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
     )
-    found = kafka.describe_acls(everything).result(20)
+    found = kafka.describe_acls(everything).result(WAIT_S)
     assert {(acl.name, acl.principal, acl.operation) for acl in found} == {
         ("orders", "User:ann", operation)
         for operation in (AclOperation.WRITE, AclOperation.DESCRIBE, AclOperation.CREATE)
@@ -56,14 +57,14 @@ def test_an_acl_from_the_command_line_is_seen_by_kafkas_clients_and_takes_effect
         Producer(bootstrap_servers=cluster.bootstrap_servers, delivery_timeout_ms=10_000) as producer,
         pytest.raises(TopicAuthorizationFailedError),
     ):
-        producer.send("orders", b"from a stranger").get(20)
+        producer.send("orders", b"from a stranger").get(WAIT_S)
 
     refused = klamm(cluster, "acls", "remove", "--topic", "orders", code=1)
     assert "--force" in refused
     klamm(cluster, "acls", "remove", "--topic", "orders", "--force")
     assert json.loads(klamm(cluster, "acls", "list", "--json")) == []
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-        producer.send("orders", b"allowed again").get(20)
+        producer.send("orders", b"allowed again").get(WAIT_S)
 
 
 def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_standard_input(
@@ -157,12 +158,12 @@ def test_the_right_to_change_settings_gives_neither_a_login_nor_records() -> Non
             app.alter_configs([ConfigResource("group", "mailers", settings)])
         with (
             Producer(**as_admin) as producer,
-            ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=60_000, **as_admin) as jobs,
-            Consumer("dlq.app", auto_offset_reset="earliest", consumer_timeout_ms=60_000, **as_admin) as letters,
+            ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS, **as_admin) as jobs,
+            Consumer("dlq.app", auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS, **as_admin) as letters,
         ):
 
             def letter_for(value: bytes) -> bytes | None:
-                producer.send("mails", value).get(60)
+                producer.send("mails", value).get(WAIT_S)
                 with next(jobs) as job:
                     job.reject("no")
                 return next(letters).value

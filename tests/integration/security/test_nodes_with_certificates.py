@@ -14,7 +14,7 @@ from pathlib import Path
 import grpc
 import pytest
 from harness.klamm_command import run_klamm
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from integration.controller_processes import ControllerProcess
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.controller import format as format_command
@@ -30,7 +30,6 @@ pytestmark = pytest.mark.integration
 HOST = "127.0.0.1"
 IDS = (1, 2, 3)
 TOPIC = "orders"
-START_SECONDS = 60
 
 
 OLD_CA, NEW_CA = (
@@ -88,7 +87,7 @@ class Nodes:
 
     def wait_until_well(self) -> None:
         environment = {"KLAMM_BOOTSTRAP_SERVERS": self.bootstrap_servers}
-        done = run_klamm("status", "--wait", "--timeout", str(START_SECONDS), environment=environment)
+        done = run_klamm("status", "--wait", "--timeout", str(WAIT_S), environment=environment)
         assert done.returncode == 0, done.stdout + done.stderr
 
     def exchange(self, node_id: int, name: str, content: bytes) -> None:
@@ -129,7 +128,7 @@ def test_certificates_and_their_authority_are_exchanged_under_load_and_no_record
         with Producer(bootstrap_servers=nodes.bootstrap_servers, acks="all") as producer:
             while not stop.is_set():
                 value = b"%d" % len(acked)
-                acked[producer.send(TOPIC, value).get(timeout=60).offset] = value
+                acked[producer.send(TOPIC, value).get(timeout=WAIT_S).offset] = value
 
     load = threading.Thread(target=produce)
     load.start()
@@ -239,7 +238,7 @@ def test_the_certificate_of_a_server_has_no_rights_of_a_node(
     assert done.returncode == 0, done.stderr
     own = (tmp_path / "own.pem").read_bytes()
     with grpc.secure_channel(f"{HOST}:{nodes.nodes_port}", grpc.ssl_channel_credentials(trusted, own, own)) as channel:
-        response = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=60)
+        response = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=WAIT_S)
         assert response.code() is (code or grpc.StatusCode.OK), response.details()
 
 

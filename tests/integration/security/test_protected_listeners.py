@@ -15,6 +15,7 @@ import pytest
 from confluent_kafka import KafkaError, Producer
 from harness.free_ports import free_range
 from harness.java_stores import as_jks
+from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.client.operations.status.problems import note_lines
 from klamm.cluster.security.jaas import PLAIN_MODULE
@@ -87,7 +88,7 @@ def test_brokers_replicate_refuse_a_stranger_and_say_what_is_open(first_port: in
         }
     )
     producer.produce("orders", b"x", on_delivery=lambda error, _: errors.append(error))
-    producer.flush(60)
+    producer.flush(WAIT_S)
     assert errors == [None]
     credentials = grpc.ssl_channel_credentials(AUTHORITY.certificate)
     options = [("grpc.ssl_target_name_override", "node-1.example.org")]

@@ -19,6 +19,7 @@ import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.samples import sample
+from harness.waiting import WAIT_MS
 from klamm.broker.bucket.round_objects import RoundName, decode, encode, image_of
 from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.security.login_token import LoginTokens
@@ -199,7 +200,7 @@ def test_the_console_shows_no_secret_and_replaces_the_signing_one(cluster: Local
 
 def test_clients_carry_on_when_the_secret_is_replaced(cluster: LocalCluster, tmp_path: Path) -> None:
     login = cluster.client_settings("klamm", "admin")
-    reading = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", "consumer_timeout_ms": 60_000}
+    reading = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", "consumer_timeout_ms": WAIT_MS}
     stolen = image_in_nodes(cluster)
     assert accepts_tokens_from(stolen, cluster)
     with (

@@ -11,6 +11,7 @@ import pytest
 from confluent_kafka import Producer
 from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -53,7 +54,7 @@ def test_a_secure_cluster_from_the_command_line(folder: Path) -> None:
     run(folder, "produce", "orders", answer="two\n", KLAMM_CLIENT_CONFIG=str(own))
     producer = Producer(dict(line.split("=", 1) for line in confluent.read_text().splitlines()))
     producer.produce("orders", b"three")
-    assert producer.flush(20) == 0
+    assert producer.flush(WAIT_S) == 0
     assert "three" in run(folder, "consume", "orders", "--from-beginning", "--exit-at-end")
 
     # The command logs in as admin by itself, so it must say how to go on.

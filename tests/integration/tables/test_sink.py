@@ -145,9 +145,9 @@ def test_a_running_sink_notices_a_rollback_of_an_idle_partition(topic: Topic) ->
         running = threads.submit(topic.sink, until_end=False, every_s=0.1, stop=stop)
         try:
             topic.send({"n": 2})
-            wait_for(lambda: topic.group_offsets() == [2, 0], timeout_s=60)
+            wait_for(lambda: topic.group_offsets() == [2, 0])
             topic.table().manage_snapshots().rollback_to_snapshot(empty).commit()
-            wait_for(lambda: topic.table().current_snapshot().snapshot_id != empty, timeout_s=20)
+            wait_for(lambda: topic.table().current_snapshot().snapshot_id != empty)
         finally:
             stop.set()
     running.result()
@@ -223,8 +223,8 @@ def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch:
                 sinks[port] = threads.submit(
                     topic.sink, until_end=False, every_s=0.5, stop=stop, metrics=port, **options
                 )
-                wait_for(all_have_written, timeout_s=60)
-            wait_for(lambda: topic.group_offsets() == [len(sent)] * 2, timeout_s=60)
+                wait_for(all_have_written)
+            wait_for(lambda: topic.group_offsets() == [len(sent)] * 2)
         finally:
             stop.set()
     assert sum(each.result().records for each in sinks.values()) == 2 * len(sent)
@@ -239,8 +239,8 @@ def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) 
     command = [KLAMM, *sample("sink-command").split()[1:]]
     with subprocess.Popen(command, cwd=tmp_path, env=os.environ | variables) as process:
         try:
-            wait_for(lambda: (topic.lake / "orders" / "metadata" / "version-hint.text").exists(), timeout_s=60)
-            wait_for(lambda: topic.group_offsets() == [0, 0], timeout_s=60)
+            wait_for(lambda: (topic.lake / "orders" / "metadata" / "version-hint.text").exists())
+            wait_for(lambda: topic.group_offsets() == [0, 0])
         finally:
             process.send_signal(signal.SIGTERM)
     assert process.returncode == 0

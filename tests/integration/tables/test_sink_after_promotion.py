@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from harness.migration import migrate
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.tables import sink
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full]
 def write(cluster: LocalCluster, *values: bytes) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for value in values:
-            producer.send("orders", value, partition=0).get(30)
+            producer.send("orders", value, partition=0).get(WAIT_S)
 
 
 def values_in(lake: Path) -> list[object]:

@@ -8,6 +8,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from harness.waiting import WAIT_MS
 from klamm.client import KafkaConfigurationError, KafkaError, MessageSizeTooLargeError
 from klamm.tasks.connection import Connection
 from klamm.testing import Kit
@@ -20,7 +21,7 @@ CONNECTION = Connection(prefix="shop.")
 @pytest.mark.parametrize("value", ["one", "another"])
 def test_a_global_connection_follows_the_kit_from_test_to_test(klamm: Kit, value: str) -> None:
     CONNECTION.send("mails", value.encode())
-    with CONNECTION.consumer("mails", consumer_timeout_ms=30_000) as jobs, next(jobs) as job:
+    with CONNECTION.consumer("mails", consumer_timeout_ms=WAIT_MS) as jobs, next(jobs) as job:
         assert (job.record.topic, job.value) == ("shop.mails", value.encode())
 
 
@@ -40,7 +41,7 @@ def test_each_client_gets_its_own_arguments(klamm: Kit) -> None:
     with closing(Connection(max_request_size=3_000_000, compression_type="gzip", job_timeout_ms=1)) as connection:
         connection.ensure("mails")
         connection.send("mails", bytes(2_000_000))
-        with connection.consumer("mails", consumer_timeout_ms=30_000) as jobs, next(jobs) as job:
+        with connection.consumer("mails", consumer_timeout_ms=WAIT_MS) as jobs, next(jobs) as job:
             assert len(job.value) == 2_000_000
             klamm.wait_until(lambda: job.is_lost)
 

@@ -28,6 +28,7 @@ from harness.postgres import NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
 from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
+from harness.waiting import WAIT_S
 from klamm.client import Admin
 from klamm.testing import Kit, LocalCluster, Program
 
@@ -170,7 +171,7 @@ def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
         "m.call_command('klamm_worker', '--burst')"
     )
     worker = klamm.run([site.python, "manage.py", "shell", "-c", program], cwd=site.folder, restart=False)
-    assert worker.wait(timeout_s=100) == 0
+    assert worker.wait(timeout_s=WAIT_S) == 0
     assert sorted(re.findall(r"Subject: (\w+)", worker.output)) == ["Invoice", "Welcome"]
     assert not queue.dead_letters() and not queue.members()
 
@@ -413,5 +414,5 @@ def test_each_process_of_gunicorn_can_enqueue(klamm: Kit, site: Site, option: st
     server.wait_for_output("Listening at")
     for name in ("ann", "bob"):  # the second process is forked after the first has sent
         url = f"http://127.0.0.1:{port}/sign-up"
-        httpx.post(url, data={"address": name}, trust_env=False, timeout=60).raise_for_status()
+        httpx.post(url, data={"address": name}, trust_env=False, timeout=WAIT_S).raise_for_status()
     assert [record.json["args"][-1] for record in klamm.topic("default").records()] == ["ann", "ann", "bob", "bob"]

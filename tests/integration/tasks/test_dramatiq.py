@@ -19,7 +19,7 @@ from dramatiq.results.backends import StubBackend
 from harness.free_ports import free_range
 from harness.sample_project import write_files
 from harness.samples import run_python, sample
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_MS, WAIT_MS, WAIT_S, wait_for
 from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError, ShareConsumer
 from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError
 from klamm.tasks.connection import Connection
@@ -97,7 +97,7 @@ def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker
         broker.join("default", timeout=0)
 
     klamm.time.advance(days=1)
-    broker.join("default", timeout=60_000)
+    broker.join("default", timeout=WAIT_MS)
     assert sorted(seen) == ["bad", "bad", "copied", "later"]
     reasons = sorted(letter.reason.partition(":")[0] for letter in queue.dead_letters())
     assert reasons == ["ActorNotFound", "ValueError", "not a message of Dramatiq"]
@@ -161,7 +161,7 @@ def test_a_step_that_fails_for_a_while_is_repeated_without_the_actor(
         "retry": {},
     }
     charge.send_with_options(**options[step])
-    broker.join("default", timeout=60_000)
+    broker.join("default", timeout=WAIT_MS)
     assert runs == ["charge", step]
     assert len(klamm.topic("default").records()) == 2
     assert len(queue.dead_letters()) == (step == "on_failure")
@@ -205,7 +205,7 @@ def test_a_stopping_worker_gives_back_what_it_has_not_begun(klamm: Kit, broker: 
     try:
         klamm.wait_until(lambda: has_begun.is_set() and worker.work_queue.qsize() == 1)
         stopping.start()
-        with ShareConsumer("default", group_id="default", consumer_timeout_ms=30_000) as other:
+        with ShareConsumer("default", group_id="default", consumer_timeout_ms=PROMPT_MS) as other:
             for _ in range(3):
                 with next(other) as job:
                     assert job.delivery_count == 1
@@ -252,7 +252,7 @@ def test_flush_deletes_due_and_delayed_messages(klamm: Kit, broker: KlammBroker)
     actor.send()
     actor.send_with_options(delay=86_400_000)
     broker.flush_all()
-    broker.join("default", timeout=60_000)
+    broker.join("default", timeout=WAIT_MS)
 
 
 def test_errors_are_those_that_dramatiq_expects(broker: KlammBroker) -> None:
@@ -281,10 +281,10 @@ def test_pipelines_groups_results_and_time_limits(klamm: Kit, broker: KlammBroke
             pass
 
     spin.send()
-    assert (add.message(1, 2) | add.message(4)).run().get_result(block=True, timeout=60_000) == 7
+    assert (add.message(1, 2) | add.message(4)).run().get_result(block=True, timeout=WAIT_MS) == 7
     group = dramatiq.group([add.message(number, 1) for number in range(3)]).run()
-    assert list(group.get_results(block=True, timeout=60_000)) == [1, 2, 3]
-    broker.join("default", timeout=60_000)
+    assert list(group.get_results(block=True, timeout=WAIT_MS)) == [1, 2, 3]
+    broker.join("default", timeout=WAIT_MS)
     [letter] = klamm.queue("default").dead_letters()
     assert letter.reason.startswith("TimeLimitExceeded")
 
@@ -341,7 +341,7 @@ def test_each_process_of_gunicorn_can_send(klamm: Kit, folder: Path, option: str
     port = free_range(1)
     site = klamm.run(f"python -m gunicorn app:site --workers 2 --max-requests 2 --bind 127.0.0.1:{port} {option}")
     site.wait_for_output("Listening at")
-    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=60) as client:
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=WAIT_S) as client:
         pids = {client.get(f"/{number}").raise_for_status().text for number in range(5)}
     assert len(pids) >= 3  # so one was forked after others had sent
     assert sorted(record.json["args"] for record in klamm.topic("default").records()) == [[f"{n}"] for n in range(5)]

@@ -17,10 +17,9 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka import TopicPartition as AioPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
 from harness.librdkafka import FREQUENT_METADATA
+from harness.waiting import WAIT_S
 from klamm.client import Producer
 from klamm.testing import Kit
-
-SECONDS = 30
 
 
 def settings_of(klamm: Kit, more: dict[str, object]) -> dict[str, Any]:
@@ -59,7 +58,7 @@ def refused_records(klamm: Kit) -> None:
     klamm.topic("prices", settings={"cleanup.policy": "compact"})
     producer = producer_of(klamm)
     producer.produce("prices", "no key")
-    producer.flush(SECONDS)
+    producer.flush(WAIT_S)
 
 
 def duplicate_records(klamm: Kit) -> None:
@@ -67,7 +66,7 @@ def duplicate_records(klamm: Kit) -> None:
     klamm.on("Produce").error("REQUEST_TIMED_OUT", after_work=True)
     producer = producer_of(klamm)
     producer.produce("orders", "1")
-    producer.flush(SECONDS)
+    producer.flush(WAIT_S)
 
 
 def weak_acks(klamm: Kit) -> None:
@@ -84,7 +83,7 @@ def key_in_two_partitions(klamm: Kit) -> None:
     second = producer_of(klamm, compression_type="lz4")
     for number in range(10):
         second.produce("prices", None, key=str(number))
-    second.flush(SECONDS)
+    second.flush(WAIT_S)
 
 
 def producer_per_record(klamm: Kit) -> None:
@@ -92,7 +91,7 @@ def producer_per_record(klamm: Kit) -> None:
     for number in range(12):
         producer = producer_of(klamm)
         producer.produce("orders", str(number))
-        producer.flush(SECONDS)
+        producer.flush(WAIT_S)
 
 
 def incomplete_transaction(klamm: Kit) -> None:
@@ -113,28 +112,28 @@ def incomplete_transaction(klamm: Kit) -> None:
 def open_transaction(klamm: Kit) -> None:
     klamm.topic("orders")
     producer = producer_of(klamm, transactional_id="t")
-    producer.init_transactions(SECONDS)
+    producer.init_transactions(WAIT_S)
     for commits in (True, False):
         producer.begin_transaction()
         producer.produce("orders", "1")
-        producer.flush(SECONDS)
+        producer.flush(WAIT_S)
         if commits:
-            producer.commit_transaction(SECONDS)
+            producer.commit_transaction(WAIT_S)
 
 
 def output_outside_transaction(klamm: Kit) -> None:
     seed(klamm, 2)
     klamm.topic("invoices")
     plain, producer = producer_of(klamm, enable_idempotence=True), producer_of(klamm, transactional_id="t")
-    producer.init_transactions(SECONDS)
+    producer.init_transactions(WAIT_S)
     with consumer_of(klamm) as consumer:
         for message in read(klamm, consumer, 2):
             producer.begin_transaction()
             plain.produce("invoices", message.value())
-            plain.flush(SECONDS)
+            plain.flush(WAIT_S)
             offsets = [confluent_kafka.TopicPartition("orders", 0, message.offset() + 1)]
-            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), SECONDS)
-            producer.commit_transaction(SECONDS)
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), WAIT_S)
+            producer.commit_transaction(WAIT_S)
 
 
 def aborted_records_read(klamm: Kit) -> None:
@@ -172,7 +171,7 @@ def commit_before_delivery(klamm: Kit) -> None:
         for message in read(klamm, consumer, 3):
             producer.produce("invoices", message.value())
         consumer.commit(asynchronous=False)
-        producer.flush(SECONDS)
+        producer.flush(WAIT_S)
 
 
 def commit_after_refused_produce(klamm: Kit) -> None:
@@ -183,7 +182,7 @@ def commit_after_refused_produce(klamm: Kit) -> None:
     with consumer_of(klamm) as consumer:
         for message in read(klamm, consumer, 3):
             producer.produce("invoices", message.value())
-            producer.flush(SECONDS)
+            producer.flush(WAIT_S)
             consumer.commit(message, asynchronous=False)
 
 
@@ -241,7 +240,7 @@ def start_consumer_that_never_closes(klamm: Kit) -> subprocess.Popen[bytes]:
 
 
 def no_leave_group(klamm: Kit) -> None:
-    start_consumer_that_never_closes(klamm).communicate(timeout=SECONDS)
+    start_consumer_that_never_closes(klamm).communicate(timeout=WAIT_S)
 
 
 def expired_locks(klamm: Kit) -> None:
@@ -263,12 +262,12 @@ def mistyped_topic(klamm: Kit) -> None:
 
 def single_replica(klamm: Kit) -> None:
     admin = AdminClient(settings_of(klamm, {}))
-    admin.create_topics([NewTopic("orders", 1, 1)])["orders"].result(SECONDS)
+    admin.create_topics([NewTopic("orders", 1, 1)])["orders"].result(WAIT_S)
 
 
 def old_client(klamm: Kit) -> None:
     host, _, port = klamm.bootstrap_servers.split(",")[0].rpartition(":")
     request = struct.pack(">hhih", 1, 0, 1, 4) + b"shop"
-    with socket.create_connection((host, int(port)), timeout=SECONDS) as connection:
+    with socket.create_connection((host, int(port)), timeout=WAIT_S) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
         assert connection.recv(1) == b""

@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Iterator
 
 import pytest
+from harness.waiting import WAIT_S
 from integration.testing import correct_programs, mistaken_programs
 from integration.testing.correct_programs import SERVICES, Serve, running
 from klamm.testing import Kit, WarningKind
@@ -93,8 +94,8 @@ def test_a_correct_program_gets_none(klamm: Kit, serve: Serve, disturbance: str)
         for number in range(6):
             shop.produce("orders", str(number), partition=number % 2)
             shop.produce("audit", str(number))
-            assert shop.flush(30) == 0
-        group.wait_caught_up(timeout_s=60)
+            assert shop.flush(WAIT_S) == 0
+        group.wait_caught_up(timeout_s=WAIT_S)
         assert klamm.warnings() == []
 
     orders.seed(["a", "b", "c"])

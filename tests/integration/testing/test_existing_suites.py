@@ -13,7 +13,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM, run_klamm
 from harness.sample_project import run_pytest, write_files
 from harness.samples import run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.testing import Kit
 
 pytestmark = pytest.mark.integration
@@ -152,7 +152,7 @@ def test_a_signal_ends_the_program_and_the_cluster(number: int, code: int) -> No
         running.send_signal(signal.SIGHUP)
         assert running.stdout.readline() == "True\n"
         running.send_signal(number)
-        assert running.wait(60) == code
+        assert running.wait(WAIT_S) == code
     wait_for(lambda: not Path(folder).exists())
     assert_gone(Path(folder))
     assert not psutil.pid_exists(int(pid)) or psutil.Process(int(pid)).status() == psutil.STATUS_ZOMBIE

@@ -15,7 +15,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from harness.free_ports import free_range
 from harness.samples import sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.deploy.control.fault import Fault
 from klamm.deploy.control.server import ControlServer
 from klamm.testing import Action, FaultRule, Kit, Selector, WaitTimeoutError
@@ -32,7 +32,7 @@ def producer_of(klamm: Kit, **settings: object) -> Any:
 def send(producer: Any, *values: str, partition: int = 0) -> None:
     for value in values:
         producer.produce("orders", value, partition=partition)
-        assert producer.flush(30) == 0
+        assert producer.flush(WAIT_S) == 0
 
 
 @pytest.mark.parametrize(("is_idempotent", "stored"), [(False, ["a", "a"]), (True, ["a"])])
@@ -78,7 +78,7 @@ def test_a_paused_broker_keeps_no_call_waiting_and_gets_the_fault_later(klamm: K
     assert klamm.requests() == []
     klamm.cluster.resume(2)
     producer = producer_of(klamm, **{"bootstrap.servers": klamm.cluster.layout.node(2).kafka_address})
-    assert producer.list_topics(timeout=30)
+    assert producer.list_topics(timeout=WAIT_S)
     assert fault.wait().broker == 2
 
 
@@ -146,7 +146,7 @@ def test_the_workers_of_a_broker_take_faults_too() -> None:
         stack.callback(node.terminate)
         assert node.stdout is not None and node.stdout.readline().startswith(b"READY ")
         producer = confluent_kafka.Producer({"bootstrap.servers": kafka, "log_level": 0})
-        wait_for(lambda: len(producer.list_topics(timeout=30).brokers) == 2)
+        wait_for(lambda: len(producer.list_topics(timeout=WAIT_S).brokers) == 2)
         send(producer, "a", partition=0)
         send(producer, "b", partition=1)
         assert (fault.hits, {each.broker for each in control.requests("Produce")}) == (1, {1, 1001})

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import grpc
 import pytest
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.proto import broker_pb2 as pb
 from klamm.proto.broker_pb2_grpc import BrokerStub
@@ -118,7 +119,7 @@ def test_a_single_produce_of_another_grpc_client_is_hit_too(klamm: Kit) -> None:
     )
     address = klamm.cluster.layout.node(orders.leader()).address
     with grpc.insecure_channel(address) as channel, pytest.raises(grpc.RpcError) as raised:
-        BrokerStub(channel).Produce(pb.ProduceRequest(acks=-1, timeout_ms=30_000, partitions=[batch]), timeout=30)
+        BrokerStub(channel).Produce(pb.ProduceRequest(acks=-1, timeout_ms=30_000, partitions=[batch]), timeout=WAIT_S)
     assert (raised.value.code(), len(orders.records())) == (grpc.StatusCode.UNAVAILABLE, 1)
 
 

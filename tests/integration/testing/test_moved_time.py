@@ -14,6 +14,7 @@ from typing import Any
 import confluent_kafka
 import pytest
 from harness.librdkafka import FREQUENT_METADATA
+from harness.waiting import WAIT_S
 from klamm.client import Admin, TopicPartition
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.proto.records.batch import parse_header
@@ -98,8 +99,8 @@ class Member:
 def transactional(klamm: Kit, name: str = "shop") -> confluent_kafka.Producer:
     settings = {"bootstrap.servers": klamm.bootstrap_servers, "transactional.id": name, "retry.backoff.ms": 10}
     producer = confluent_kafka.Producer({**settings, "transaction.timeout.ms": 600_000})
-    producer.init_transactions(30)
-    producer.list_topics("orders", 30)
+    producer.init_transactions(WAIT_S)
+    producer.list_topics("orders", WAIT_S)
     producer.begin_transaction()
     return producer
 
@@ -230,14 +231,14 @@ def test_a_transaction_times_out_and_its_id_and_producer_expire(klamm: Kit) -> N
     orders = klamm.topic("orders", settings={"retention.ms": -1})
     producer = transactional(klamm)
     producer.produce("orders", b"open")
-    producer.flush(30)
+    producer.flush(WAIT_S)
     orders.seed(["behind it"])
     klamm.time.advance(minutes=6)
     assert values(klamm) == []
     klamm.time.advance(minutes=4)
     assert values(klamm) == [b"behind it"]
     with pytest.raises(confluent_kafka.KafkaException):
-        producer.commit_transaction(30)
+        producer.commit_transaction(WAIT_S)
     with Admin() as admin:
         klamm.time.advance(days=2)
         assert "shop" in [each.transactional_id for each in admin.list_transactions()]  # beside those of earlier tests

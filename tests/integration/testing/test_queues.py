@@ -24,6 +24,7 @@ from harness.kit_monitoring import console_pages, metric
 from harness.klamm_command import run_klamm
 from harness.sample_project import write_files
 from harness.samples import sample
+from harness.waiting import PROMPT_MS, WAIT_MS
 from klamm.client import Admin, Job, KafkaError, Producer, ShareConsumer
 from klamm.client.operations.archive import backup
 from klamm.client.operations.archive.backup import back_up
@@ -55,7 +56,7 @@ def commands(klamm: Kit, lines: str) -> list[str]:
 
 
 def worker() -> ShareConsumer:
-    return ShareConsumer("mails", group_id="mailers", client_id="mailer", concurrency=4, consumer_timeout_ms=30_000)
+    return ShareConsumer("mails", group_id="mailers", client_id="mailer", concurrency=4, consumer_timeout_ms=PROMPT_MS)
 
 
 def take(consumer: ShareConsumer, count: int) -> list[Job]:
@@ -134,7 +135,7 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
 def test_only_the_dead_letters_that_were_selected_are_sent_back_or_discarded(klamm: Kit) -> None:
     def reject(group: str, value: str) -> None:
         klamm.topic(group).seed([value])
-        with ShareConsumer(group, group_id=group, consumer_timeout_ms=30_000) as consumer:
+        with ShareConsumer(group, group_id=group, consumer_timeout_ms=WAIT_MS) as consumer:
             while (job := next(consumer)).value != value.encode():
                 job.accept()
             job.reject()
@@ -200,7 +201,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
         )
         assert all("2 so far" in text and "reached half" in text for text in texts)
 
-        with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=30_000) as consumer:
+        with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=WAIT_MS) as consumer:
             next(consumer).accept().get()
         klamm.topic("mails").move_leader()
         queue.move_coordinator()
@@ -216,7 +217,7 @@ def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(kla
 def test_a_worker_fetches_nothing_ahead_if_jobs_have_one_attempt(klamm: Kit) -> None:
     queue = klamm.queue("mailers", "mails", attempts=1)
     klamm.topic("mails").seed(["job"] * 50)
-    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=30_000) as consumer:
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as consumer:
         for _ in range(10):
             next(consumer).accept().get()
         assert queue.progress()["mails", 0].waiting == 40

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_S
 from klamm.broker.config import BrokerConfig
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.server import BrokerServer
@@ -29,7 +30,7 @@ CONTROLLERS = "controller.quorum.bootstrap.servers"
 
 
 def metrics(cluster: LocalCluster) -> str:
-    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=30) as response:
+    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=WAIT_S) as response:
         return str(response.read().decode())
 
 
@@ -67,7 +68,7 @@ def test_a_node_with_certificates_refuses_the_option(tmp_path: Path, program: st
         f"listener.name.nodes.ssl.truststore.location={tmp_path}/ca.pem\n"
     )
     command = [sys.executable, "-P", "-m", program, "--config", "node.properties", "--testing", "socket"]
-    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert ended.returncode == 2 and "--testing is refused" in ended.stderr, ended.stderr
     assert not (tmp_path / "data").exists()
 

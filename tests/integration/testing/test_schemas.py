@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from google.rpc.error_details_pb2 import ErrorInfo, RequestInfo
 from harness.samples import sample
+from harness.waiting import WAIT_S
 from klamm.schemas.registry_client import (
     RegistryClient,
     RegistryError,
@@ -27,7 +28,7 @@ ORDER = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "i
 
 
 def client_of(klamm: Kit) -> RegistryClient:
-    return RegistryClient(RegistrySettings(url=klamm.registry_url, timeout_s=30))
+    return RegistryClient(RegistrySettings(url=klamm.registry_url, timeout_s=WAIT_S))
 
 
 def register(registry: RegistryClient, subject: str, schema: object = ORDER, **more: object) -> int:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer
 from harness.librdkafka import FREQUENT_METADATA
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, NewTopic
 from klamm.deploy import local, spare_cluster
 from klamm.deploy.local import LocalCluster
@@ -125,7 +125,7 @@ def test_clusters_that_depend_on_the_moment_of_their_start_have_no_spare(argumen
 
 def test_a_spare_that_has_died_is_replaced(spares: SpareCluster) -> None:
     spare = _spare_after(spares)
-    spare.await_ready(60)
+    spare.await_ready(WAIT_S)
     ((pid, _),) = processes_with_token(spare._token)
     os.kill(pid, signal.SIGKILL)
     wait_for(lambda: spare.processes.pid(spare.layout.nodes[0]) is None)
@@ -174,10 +174,10 @@ def test_forked_nodes_import_none_of_our_modules_for_a_usual_test(monkeypatch: p
         servers = {"bootstrap.servers": cluster.kafka_bootstrap_servers}
         producer = Producer(servers)
         producer.produce("orders", b"first")
-        assert producer.flush(30) == 0
+        assert producer.flush(WAIT_S) == 0
         group = {"group.id": "billing", "auto.offset.reset": "earliest"}
         with closing(Consumer({**servers, **FREQUENT_METADATA, **group})) as consumer:
             consumer.subscribe(["orders"])
-            assert consumer.poll(30) is not None
+            assert consumer.poll(WAIT_S) is not None
         logs = "".join(spec.log_path.read_text() for spec in cluster.layout.members)
     assert not re.findall(r"^import time:.* ((?:klamm|kio|javaproperties)\S*)$", logs, re.MULTILINE)

@@ -13,6 +13,7 @@ from harness.console_browser import browser
 from harness.kafka_client import KafkaClient
 from harness.kafka_handlers import request_of
 from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_S
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.console.visitors import Visitors
@@ -126,7 +127,7 @@ def test_operators_see_reset_and_restore_a_streams_group(klamm: Kit, thread: Str
     assert all(word in page for word in ("Stable", "thread", "words"))
     metrics = ""
     for url in klamm.cluster.metrics_urls:
-        with urllib.request.urlopen(url, timeout=30) as response:
+        with urllib.request.urlopen(url, timeout=WAIT_S) as response:
             metrics += response.read().decode()
     assert 'kafka_consumergroup_members{consumergroup="count"} 1' in metrics
     assert 'kafka_consumergroup_current_offset{consumergroup="count",topic="words",partition="0"} 2' in metrics

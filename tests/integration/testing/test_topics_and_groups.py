@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
+from harness.waiting import WAIT_MS
 from klamm.client import Admin, Consumer, KafkaError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.testing import Kit, WaitTimeoutError
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.integration
 def consumer_of(*topics: str, group: str = "billing", **arguments: object) -> Consumer:
     """It finds the cluster through the environment."""
     defaults = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "isolation_level": "read_committed"}
-    return Consumer(*topics, group_id=group, consumer_timeout_ms=30_000, **{**defaults, **arguments})
+    return Consumer(*topics, group_id=group, consumer_timeout_ms=WAIT_MS, **{**defaults, **arguments})
 
 
 def test_what_is_seeded_is_read(klamm: Kit) -> None:

@@ -17,7 +17,7 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM, run_klamm
 from harness.sample_project import assert_shows, write_files
 from harness.samples import KAFKA_SERVERS, run_shell, sample
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.console.local_nodes import FolderNodes
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
@@ -75,7 +75,7 @@ def control_processes(folder: Path) -> list[psutil.Process]:
 
 def test_a_lost_response_doubles_a_record_that_moved_time_deletes(folder: Path, kit: Kit) -> None:
     assert "Produce --client shop --lose-response" in run(folder, "fault add Produce --client shop --lose-response")
-    assert send(kit, "a").flush(30) == 0
+    assert send(kit, "a").flush(WAIT_S) == 0
     assert "has hit Produce of client 'shop'" in run(folder, "fault wait")
     assert [record.text for record in kit.topic("orders").records()] == ["a", "a"]
     assert [each["outcome"] for each in seen(folder, "Produce --topic orders")] == ["response_lost", "answered"]
@@ -124,7 +124,7 @@ def test_the_page_attaches_a_kit_around_another_suite(folder: Path, kit: Kit) ->
     def suite() -> None:
         producer = Producer({"bootstrap.servers": kit.bootstrap_servers, "enable.idempotence": True, "log_level": 0})
         producer.produce("invoices", b"1")
-        assert producer.flush(30) == 0
+        assert producer.flush(WAIT_S) == 0
 
     own = {".klamm": folder / ".klamm", 'subprocess.run(["go", "test", "./..."], check=True)': "suite()"}
     exec(sample("shell-attach", own), {"suite": suite})
@@ -141,12 +141,12 @@ def test_a_held_request_is_dropped_and_its_retry_released(folder: Path, kit: Kit
     run(folder, "fault wait --hits 2")
     assert kit.topic("orders").records() == []
     assert "Released 1 request." in run(folder, "fault release")
-    assert producer.flush(30) == 0 and len(kit.topic("orders").records()) == 1
+    assert producer.flush(WAIT_S) == 0 and len(kit.topic("orders").records()) == 1
 
 
 def test_a_fault_that_never_fired_has_an_exit_code_and_a_reason(folder: Path, kit: Kit) -> None:
     run(folder, "fault add Produce --topic ordres --error NOT_ENOUGH_REPLICAS")
-    assert send(kit, "c").flush(30) == 0
+    assert send(kit, "c").flush(WAIT_S) == 0
     assert "they had 'orders'" in run(folder, "fault wait --timeout 0", code=3)
     run(folder, "fault remove")
     assert "never fired" in run(folder, "fault clear", code=3)
@@ -173,13 +173,13 @@ def test_mistakes_are_wrong_usage(folder: Path) -> None:
 
 
 def test_requests_are_followed(folder: Path, kit: Kit) -> None:
-    assert send(kit, "before").flush(30) == 0
+    assert send(kit, "before").flush(WAIT_S) == 0
     command = [KLAMM, "requests", "Produce", "--follow", "--json"]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as follower:
         assert follower.stdout is not None
         try:
             assert json.loads(follower.stdout.readline())["partitions"][0]["offset"] == 0
-            assert send(kit, "after").flush(30) == 0
+            assert send(kit, "after").flush(WAIT_S) == 0
             assert json.loads(follower.stdout.readline())["partitions"][0]["offset"] == 1
         finally:
             follower.send_signal(signal.SIGINT)
@@ -194,7 +194,7 @@ def test_a_fault_outlives_a_broker_whoever_starts_it_and_ends_with_its_kit(folde
         console = FolderNodes(folder / ".klamm")
         console.act("kill", "broker-1")
         console.act("start", "broker-1")
-        assert send(kit, "d").flush(60) == 0
+        assert send(kit, "d").flush(WAIT_S) == 0
         assert fault.wait().client == "shop"
     assert [each["state"] for each in json.loads(run(folder, "fault list --json"))] == ["removed"]
 
@@ -204,9 +204,9 @@ def test_the_control_process_carries_out_interruptions(folder: Path, kit: Kit) -
     run(folder, "fault add Produce --kill-broker")
     producer = send(kit, "f")
     run(folder, "fault wait")
-    assert kit.cluster.pid_of(1) not in (None, before) and producer.flush(30) == 0
+    assert kit.cluster.pid_of(1) not in (None, before) and producer.flush(WAIT_S) == 0
     run(folder, "fault add Produce --rebalance")
-    assert send(kit, "g").flush(30) == 0
+    assert send(kit, "g").flush(WAIT_S) == 0
     assert "could not be carried out: no group has members" in run(folder, "fault clear", code=3)
 
 
@@ -218,7 +218,7 @@ def test_a_second_up_brings_back_the_control_process(folder: Path, kit: Kit) -> 
         kit.requests()
     assert "started again" in run(folder, "up")
     fault = kit.on("Produce").delay(0)
-    assert send(kit, "e").flush(30) == 0 and fault.hits == 1
+    assert send(kit, "e").flush(WAIT_S) == 0 and fault.hits == 1
 
 
 def test_other_clusters_say_what_to_do(tmp_path: Path) -> None:

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import httpx
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 
 
 def check_registry(url: str) -> None:
     """Waits for the registry, and then registers and reads a schema of each format."""
-    wait_for(lambda: _answers(url), timeout_s=120)
+    wait_for(lambda: _answers(url))
     texts = {"AVRO": '"string"', "JSON": '{"type":"string"}', "PROTOBUF": 'syntax = "proto3"; message Order {}'}
     for subject, (schema_type, text) in zip(("orders-value", "orders-key", "order.proto"), texts.items(), strict=True):
         made = httpx.post(
-            f"{url}/subjects/{subject}/versions", json={"schemaType": schema_type, "schema": text}, timeout=60
+            f"{url}/subjects/{subject}/versions", json={"schemaType": schema_type, "schema": text}, timeout=WAIT_S
         )
         assert made.is_success, made.text
         assert httpx.get(f"{url}/schemas/ids/{made.json()['id']}").json()["schemaType"] == schema_type

@@ -90,7 +90,7 @@ def test_three_nodes_survive_the_loss_of_a_volume(project: Project, docker_clien
     project.run("rm --stop --force klamm-2")
     docker_client.volumes.get(f"{PROJECT}_data-2").remove()
     project.run("up --detach")
-    wait_for(lambda: "/var/lib/kafka/data/metadata is empty" in project.run("logs klamm-2"), timeout_s=120)
+    wait_for(lambda: "/var/lib/kafka/data/metadata is empty" in project.run("logs klamm-2"))
     assert "controller-2 is unreachable" in project.run("exec klamm-1 klamm status", code=1)
 
     project.follow(sample("compose-readmit"))

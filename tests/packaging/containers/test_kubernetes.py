@@ -28,7 +28,7 @@ def check(pods: Pods, *, controllers: int) -> None:
     """Waits until the pods are ready, and uses the cluster from one of them."""
     for name, container in pods.running.items():
         try:
-            wait_for(lambda name=name: pods.passes(name, "readinessProbe"), timeout_s=120)
+            wait_for(lambda name=name: pods.passes(name, "readinessProbe"))
         except AssertionError:
             raise AssertionError(container.logs().decode()) from None
         assert pods.passes(name, "livenessProbe")

@@ -12,7 +12,7 @@ from pathlib import Path
 import confluent_kafka
 import psutil
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, NewTopic, Producer
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.deploy.local import LocalCluster
@@ -52,7 +52,7 @@ def test_nodes_are_killed_paused_and_cut_off(cluster: LocalCluster) -> None:
 
 
 def test_metrics_are_complete(cluster: LocalCluster) -> None:
-    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=30) as response:
+    with urllib.request.urlopen(cluster.metrics_urls[0], timeout=WAIT_S) as response:
         lines = dict(line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line)
     assert float(lines["process_resident_memory_bytes"]) > 1e6 and float(lines["process_open_fds"]) > 3
 
@@ -94,7 +94,7 @@ def test_the_kit_aims_faults_and_moves_time() -> None:
         fault = klamm.on("Produce", client="shop").lose_response()
         producer = confluent_kafka.Producer({"bootstrap.servers": klamm.bootstrap_servers, "client.id": "shop"})
         producer.produce("orders", b"x" * 100_000)
-        assert producer.flush(30) == 0
+        assert producer.flush(WAIT_S) == 0
         assert fault.hits == 1 and len(orders.records()) == 2
         assert [each.outcome for each in klamm.requests("Produce")] == ["response_lost", "answered"]
         klamm.time.advance(days=8)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from harness.waiting import wait_for
+from harness.waiting import PROMPT_S, wait_for
 from klamm.deploy.machine import launcher as module
 from klamm.deploy.machine.launcher import ForkedProcess, SharedLauncher
 from klamm.deploy.machine.reaper import process_start_time
@@ -111,13 +111,13 @@ def test_an_idle_launcher_gives_its_memory_back_and_still_reports_exit_codes(
     launcher.keep()
     first = _started(launcher, tmp_path)
     old = psutil.Process(launcher.pids[0])
-    wait_for(lambda: "exit_reporter" in " ".join(old.cmdline()))
+    wait_for(lambda: "exit_reporter" in " ".join(old.cmdline()), timeout_s=PROMPT_S)
     second = _started(launcher, tmp_path)
     assert psutil.Process(second.pid).ppid() == launcher.pids[1] != old.pid
     for node in (first, second):
         os.kill(node.pid, signal.SIGTERM)
         assert node.wait() == -signal.SIGTERM
-    wait_for(lambda: old.status() == psutil.STATUS_ZOMBIE)
+    wait_for(lambda: old.status() == psutil.STATUS_ZOMBIE, timeout_s=PROMPT_S)
     launcher.end()
 
 
@@ -232,7 +232,7 @@ def test_it_ends_with_a_killed_program() -> None:
         pid = int(owner.stdout.readline())
         assert process_start_time(pid) is not None
         owner.kill()
-    wait_for(lambda: process_start_time(pid) is None)
+    wait_for(lambda: process_start_time(pid) is None, timeout_s=PROMPT_S)
 
 
 @pytest.mark.slow
