@@ -655,3 +655,16 @@ def test_members_that_join_together_do_not_block_other_groups(kind: GroupType) -
         assert answered == [crowd[0], "other", *crowd[1:]]
 
     run(scenario)
+
+
+def test_a_leave_does_not_overtake_its_queued_join() -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        requests = [
+            consumer_heartbeat("g", "staying", 0),
+            consumer_heartbeat("g", "leaving", 0),
+            consumer_heartbeat("g", "leaving", -1),
+        ]
+        results = await asyncio.gather(*map(under_test.coordinator.consumer_group_heartbeat, requests))
+        assert [result.error for result in results] == [NONE, NONE, NONE]
+
+    run(scenario)
