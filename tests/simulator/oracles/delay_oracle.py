@@ -25,7 +25,6 @@ class DelayOracle:
         self._world = world
         self._finished: Counter[TopicIdPartition] = Counter()  # the end of the last step that has ended
         self.acknowledged: list[bytes] = []
-        self.out_of_sync_leaders = 0
         world.hooks.around(Forwarder, "append", self._append)
         world.hooks.around(Mover, "_move_batches", self._read)
         world.hooks.around(Mover, "_finish", self._finish)
@@ -68,7 +67,6 @@ class DelayOracle:
         was_in_sync = new.leader in (*old.isr, *old.eligible_leader_replicas)
         if name in self._finished and not was_in_sync:
             del self._finished[name]
-            self.out_of_sync_leaders += 1
 
     def check_end(self, values: Iterable[bytes]) -> None:
         """`values` are those of all records in the topic."""

@@ -10,7 +10,7 @@ from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.faults import DAMAGE_FAULTS
 from simulator.damage.scripts import BLACKOUT, KINDS, draw_script
 from simulator.oracles.sight import replicas
-from simulator.run import run_plan, run_script
+from simulator.run import run_script
 from simulator.schedule import SLOW_LINK_SETTINGS, draw, draw_mixed, with_bucket, with_slow_links, with_two_disks
 from simulator.worlds.cluster import ClusterWorld
 
@@ -89,19 +89,6 @@ def test_a_broker_without_a_name_that_has_the_last_copy_comes_back_with_log_dir_
             assert world.damage.shorten(node, path, 55)
 
     assert "log_dir_lost broker-1" in run_script(script, topic_configs={"min.insync.replicas": "1"}).transcript
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed",
-    [
-        pytest.param(113043, id="an election finds the conflict of a late replica"),
-        pytest.param(113045, id="a shortened segment is filled with zeros"),
-    ],
-)
-def test_the_oracles_understand_rare_results_of_damage(seed: int) -> None:
-    outcome = run_plan(draw_mixed(seed))
-    assert outcome.error is None, outcome.transcript
 
 
 def test_damage_changes_no_run_without_it() -> None:

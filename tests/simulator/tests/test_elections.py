@@ -7,11 +7,13 @@ from collections.abc import Sequence
 from random import Random
 
 import pytest
+from klamm.broker.replication.partition import Partition
 from klamm.cluster.image import PartitionImage
 from klamm.proto.problems_pb2 import ProblemKind
+from simulator.damage import blackout
 from simulator.damage.copies import BROKER_FOLDER
 from simulator.faults import image_of, reconnect
-from simulator.oracles.sight import problems_of
+from simulator.oracles.sight import problems_of, replicas
 from simulator.run import run_script
 from simulator.worlds.cluster import BrokerNode, ClusterWorld
 
@@ -31,6 +33,10 @@ def state_of(world: ClusterWorld) -> PartitionImage:
 
 def segments(world: ClusterWorld, node: BrokerNode) -> list[str]:
     return world.damage.files(node, "t-0/*.log")
+
+
+def replica_on(node: BrokerNode) -> Partition:
+    return next(replica for replica in replicas(node) if replica.topic == "t")
 
 
 async def grown(world: ClusterWorld, count: int) -> None:
@@ -115,6 +121,34 @@ def test_a_late_replica_shows_its_conflict_with_a_leader_that_was_rolled_back_al
             late.kill()
 
     run_script(script, controller_settings=SETTINGS)
+
+
+def test_the_operator_resolves_a_conflict_that_an_election_finds_in_a_late_replica() -> None:
+    """The late replica's last records were never committed, but after a power failure nobody can know that."""
+
+    async def script(world: ClusterWorld) -> None:
+        await grown(world, 2)
+        late, *others = (world.brokers[broker_id] for broker_id in state_of(world).replicas)
+        other_ids = [node.broker_id for node in others]
+        for node in others:
+            node.pause()
+        log = replica_on(late).log
+        shared_end = log.log_end_offset
+        await world.until(lambda: log.log_end_offset > shared_end, "the leader has records of its own")
+        for node in world.brokers.values():
+            node.disk.write_back()
+            node.cut_power()
+
+        await start(world, other_ids)
+        await world.until(lambda: state_of(world).evidence.is_unconfirmed, "the others go on without it")
+        await world.until(lambda: replica_on(others[0]).high_watermark > shared_end, "they commit other records")
+
+        await kill_brokers(world)
+        await start(world, [late.broker_id, *other_ids])
+        await world.until(lambda: late.broker_id in state_of(world).conflicting_replicas, "the conflict is found")
+
+    outcome = run_script(script, controller_settings=SETTINGS | blackout.CONTROLLER_SETTINGS)
+    assert "unclean t-0" in outcome.transcript
 
 
 @pytest.mark.rules("38")

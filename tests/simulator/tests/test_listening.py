@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from unittest.mock import MagicMock
+from unittest.mock import ANY, MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
@@ -12,6 +12,7 @@ from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process
 from simulator.oracles.hooks import Hooks
 from simulator.oracles.listening import _Logs
+from simulator.oracles.sight import batches_on_disk
 
 DAY_MS = 86_400_000
 
@@ -33,3 +34,17 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     assert log.log_start_offset > 0
     key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
     oracles.commits.deleted.assert_called_once_with(key, 0, log.log_start_offset)
+
+
+def test_they_take_zeros_in_a_segment_for_damage() -> None:
+    """A write behind the end of a shortened file leaves zeros, which look like the old record format v0."""
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, b"value")
+    [path] = [path for path in disk.files if path.endswith(".log")]
+    disk.overwrite(path, disk.contents()[path] + bytes(100))
+
+    report = MagicMock()
+    intact = batches_on_disk(disk, log.directory, log.log_end_offset, report)
+    assert [batch.base_offset for batch in intact] == [0]
+    report.assert_called_once_with(18, ANY)

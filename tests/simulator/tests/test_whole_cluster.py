@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from harness.waiting import COMMAND_TIMEOUT_S
+from klamm.client import TopicPartition
+from simulator.administration import operate
 from simulator.campaign import History, histories_of, story_of
-from simulator.run import Outcome, run_plan
+from simulator.faults import image_of
+from simulator.run import Outcome, run_plan, run_script
 from simulator.schedule import Fault, Plan, draw
 from simulator.shrink import shrink
+from simulator.worlds.cluster import ClusterWorld
 from simulator.worlds.table import WORLDS, World
 
 SEEDS = (*range(7), 36)  # with a throttle for replication
@@ -89,15 +92,28 @@ def test_a_failure_of_another_kind_is_not_taken_for_the_same() -> None:
 
 
 def test_a_replica_that_comes_back_after_its_log_was_set_aside_starts_empty() -> None:
-    """Seed 1210: a broker lost a partition while it was down, and got it back right after its start."""
-    faults = (
-        Fault(510, "add_broker", 3248459824),
-        Fault(1010, "stop_broker", 1834089427),
-        Fault(1510, "reassign", 3560915402),
-        Fault(1535, "restart", 3705176895),
-        Fault(1560, "power_controller", 3134573403),
-        Fault(1563, "reassign", 3283453672),
-    )
-    outcome = run_plan(replace(draw(1210), faults=faults))
-    assert outcome.error is None, outcome.error
-    assert "reassign compacted-0 [5, 4]" in outcome.transcript
+    """The oracles must not expect the records of the old log in the new one."""
+
+    async def script(world: ClusterWorld) -> None:
+        broker = world.brokers[3]
+
+        def segments() -> list[str]:
+            return world.damage.files(broker, "t-0/*.log")
+
+        def reassign(replicas: list[int]) -> None:
+            moves = {TopicPartition("t", 0): replicas}
+            operate(world, f"reassign {moves}", lambda admin: admin.alter_partition_reassignments(moves))
+
+        await world.until(lambda: len(segments()) > 1, "a segment is full")
+        broker.kill()
+        reassign([1, 2])
+        await world.until(lambda: image_of(world).topics["t"].partitions[0].replicas == (1, 2), "the partition moves")
+        broker.start()
+        await world.until(lambda: not segments(), "the log is set aside")
+
+        for other in (1, 2):  # keeps the new log empty while the oracles look at it
+            world.network.cut(broker.host, world.brokers[other].host)
+        reassign([1, 2, 3])
+        await world.until(lambda: bool(segments()), "the broker has a new log")
+
+    run_script(script, has_damage=False)
