@@ -11,9 +11,3 @@ from simulator.worlds.copies import play
 @pytest.mark.parametrize("seed", range(2, 10))
 def test_a_copy_equals_its_source_whoever_leads(seed: int) -> None:
     play(seed)
-
-
-@pytest.mark.rules("48")
-def test_a_replica_does_not_start_over_while_it_returns_to_the_isr() -> None:
-    """In this history, an eligible replica truncates a gap, and is not electable for a moment before it is in sync."""
-    play(991943)

@@ -13,10 +13,6 @@ def test_share_groups_survive_random_faults(seed: int) -> None:
     assert any(job.final_by is not None for job in world.oracle.jobs.values())
 
 
-def test_a_new_leader_waits_for_a_replaced_one_after_a_reset_too() -> None:
-    assert any("was reset" in line for line in play(200505).story)
-
-
 @pytest.mark.rules("S10")
 def test_a_new_leader_grants_the_claims_of_running_jobs_and_no_others() -> None:
     assert any(play(seed).oracle.granted_claims for seed in range(20))

@@ -270,9 +270,9 @@ def _pair(topic: str) -> Pair:
     return Pair(topic, SourceTopic(uuid5(NAMESPACE_OID, topic), count, settings, frozenset(), ""), copy)
 
 
-def play(seed: int) -> StandbyWorld:
+def play(seed: int, kind: type[StandbyWorld] = StandbyWorld) -> StandbyWorld:
     """Plays one history. An error has the story as a note."""
-    world = StandbyWorld(seed)
+    world = kind(seed)
     with patch.multiple(cuts, survey=lambda *_, **__: world.pairs.values(), now_ms=lambda: world.now_ms):
         try:
             world.run()

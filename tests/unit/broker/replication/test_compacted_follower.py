@@ -173,6 +173,7 @@ def test_a_follower_that_has_not_copied_yet_what_its_missing_records_went_for_go
     assert records(disk.log) == records(first.log)
 
 
+@pytest.mark.rules("48")
 def test_a_follower_that_was_electable_asks_about_its_gaps_only_under_the_next_leader() -> None:
     """The answer could tell it to start over just as the leader takes it back into the ISR."""
     leader = CleanedDisk()

@@ -193,6 +193,20 @@ def test_a_start_offset_keeps_the_epoch_of_the_log_that_it_was_meant_for() -> No
     run(scenario, partitions=3)
 
 
+def test_a_new_leader_learns_of_the_replaced_one_after_a_reset_too() -> None:
+    """It must wait until that leader's lease has ended, or both could deliver the same job."""
+
+    async def scenario(world: World) -> None:
+        assert await world.join() is NONE
+        await world.load(leader_epoch=3)
+        await world.leave()
+        assert await world.reset(Snapshot(5)) is NONE
+        loaded = await world.load(leader_epoch=4)
+        assert loaded.snapshot == Snapshot(5, leader_epoch=3)
+
+    run(scenario)
+
+
 def test_a_setting_from_just_before_the_join_counts_although_the_coordinator_lags() -> None:
     async def scenario(world: World) -> None:
         world.configure_with_next_command("earliest")

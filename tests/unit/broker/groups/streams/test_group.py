@@ -131,6 +131,25 @@ def test_a_killed_static_member_is_replaced_when_its_heartbeat_is_overdue() -> N
     assert test.responses[ticket].tasks == ALL
 
 
+@pytest.mark.rules("K1")
+def test_a_waiting_join_is_refused_once_its_repetition_has_succeeded() -> None:
+    """A join reports that its member has no tasks, so the group would give away tasks that are still running."""
+    test = StreamsGroupUnderTest(all_topics(2))
+    interval_ms = test.join("killed", group_instance_id="i", connection_id=1).heartbeat_interval_ms
+    test.closed_connections.add(1)
+    join = join_request("successor", group_instance_id="i", connection_id=2)
+    first = test.send(join)
+    second = test.send(join)
+
+    test.tick(interval_ms + RECONNECT_MS)  # each tick decides one join
+    assert test.responses[first].tasks == ALL
+    newcomer_epoch = test.join("newcomer").member_epoch
+    test.tick(test.now_ms)
+
+    assert test.beat("newcomer", newcomer_epoch, NO_TASKS).tasks in (None, NO_TASKS)
+    assert test.responses[second].error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
 def test_the_previous_epoch_gets_the_lost_response_again_and_any_other_is_fenced() -> None:
     test = StreamsGroupUnderTest(all_topics(2))
     test.join("a")

@@ -24,6 +24,20 @@ def test_an_owner_gives_up_the_tasks_whose_state_the_new_member_has() -> None:
     assert assigned["b"] == tasks("1_0 1_2")
 
 
+@pytest.mark.rules("K7")
+def test_a_restarted_process_gets_its_task_back_although_an_idle_thread_has_the_state_of_another() -> None:
+    """Process a must give up one of its two tasks. Process b has an idle thread, but it already has its share."""
+    members = {
+        "a1": AssignorMember("a", tasks("1_0"), {}),
+        "a2": AssignorMember("a", tasks("1_1"), {}),
+        "b1": AssignorMember("b", tasks("1_2"), {}),
+        "b2": AssignorMember("b", NO_TASKS, {TaskId("1", 1): 5}),
+        "restarted": AssignorMember("c", NO_TASKS, {TaskId("1", 0): 5}),
+        "empty": AssignorMember("d", NO_TASKS, {}),
+    }
+    assert assign(members, STATEFUL[:3], [], 0)["restarted"] == tasks("1_0")
+
+
 def test_a_task_without_an_owner_goes_to_its_standby_and_else_to_the_highest_offsets() -> None:
     first, second = STATEFUL[:2]
     members = {
