@@ -11,6 +11,7 @@ import pytest
 from harness.repository import PACKAGES, ROOT
 
 IMPURE = ("asyncio", "grpc", "os", "pathlib", "pysyncobj", "random", "socket", "threading", "time")
+IMPORT_STATEMENT = re.compile(r"^ *(?:from \S+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
 
 
 @pytest.fixture
@@ -45,3 +46,17 @@ def test_pure_modules_import_no_clock_randomness_disk_or_network(graph: grimp.Im
         for module in sorted(pure & graph.find_downstream_modules(library))
     ]
     assert not chains, "\n".join(chains)
+
+
+def test_nothing_imports_another_test_file() -> None:
+    """A test file may import itself, in a program that it starts."""
+    paths = list((ROOT / "tests").rglob("*.py"))
+    test_modules = {path.stem for path in paths if path.name.startswith("test_")}
+    problems = [
+        f"{path.relative_to(ROOT)} imports {name}"
+        for path in paths
+        for statement in IMPORT_STATEMENT.findall(path.read_text(encoding="utf-8"))
+        for name in re.findall(r"\w+", statement)
+        if name in test_modules and name != path.stem
+    ]
+    assert not problems, "Move what tests share into tests/harness:\n" + "\n".join(problems)

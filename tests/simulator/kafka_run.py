@@ -23,6 +23,10 @@ _TOPICS: Final = (
     Topic("t", 2, 3, {"min.insync.replicas": "2"}),
     Topic("compacted", 1, 3, {"cleanup.policy": "compact", "segment.bytes": "1000"}),
 )
+FAULTS = (
+    "kill_broker", "reset", "restart", "cut", "reconnect", "pause_broker", "stop_broker", "restart", "isolate",
+    "reconnect",
+)  # fmt: skip
 
 
 class KafkaWorkload(Workload):
@@ -56,3 +60,13 @@ def run_kafka_clients(seed: int, kinds: Sequence[str], *, crashes: int = 0) -> C
         return world
 
     return simulate(seed, main, brokers=plan.brokers)
+
+
+def play(seed: int) -> None:
+    """Runs a seed with all of `FAULTS`, and compares what consumers read with what was acknowledged."""
+    ledger = run_kafka_clients(seed, FAULTS, crashes=2).ledger
+    assert ledger.polls and ledger.owned
+    acked = {(send.place, send.offset): send.value for send in ledger.sends if send.strong and send.offset is not None}
+    assert acked
+    for poll in ledger.polls:
+        assert acked.get((poll.place, poll.offset), poll.value) == poll.value

@@ -5,46 +5,72 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from simulator.tests import (
-    test_classic_groups,
-    test_consumer_group_ownership,
-    test_copies,
-    test_delays,
-    test_kafka_clients,
-    test_leader_changes,
-    test_quorum,
-    test_replication,
-    test_share_groups,
-    test_streams_groups,
-    test_transactional_replicas,
-    test_transactions,
-    test_whole_cluster,
+from simulator import kafka_run
+from simulator.run import run_plan
+from simulator.schedule import draw
+from simulator.worlds import (
+    changing_quorum,
+    classic_group,
+    consumer_group,
+    copies,
+    delays,
+    one_partition,
+    quorum,
+    replica_run,
+    sdk_programs,
+    shares,
+    streams_group,
+    transactional_run,
+    transactions,
 )
-from simulator.worlds import changing_quorum, sdk_programs
 
+SEED = 1
 WORLDS: dict[str, Callable[[int], object]] = {
     "changing_quorum": changing_quorum.play,
-    "classic_group": test_classic_groups.test_no_partition_has_two_owners_in_one_generation_under_random_faults,
-    "cluster": test_whole_cluster.test_every_rule_holds_while_everything_fails,
-    "cluster_with_kafka_clients": test_kafka_clients.test_rules_hold_while_everything_fails,
-    "consumer_group": (
-        test_consumer_group_ownership.test_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes
-    ),
-    "copies": test_copies.test_a_copy_equals_its_source_whoever_leads,
-    "delays": test_delays.test_delayed_records_survive_random_faults,
-    "one_partition": test_leader_changes.test_replicas_agree_whoever_leads_and_whatever_was_deleted,
-    "quorum": test_quorum.play,
-    "replicas": test_replication.test_replicated_records_survive_random_faults,
+    "classic_group": classic_group.play,
+    "cluster_with_kafka_clients": kafka_run.play,
+    "consumer_group": consumer_group.play,
+    "copies": copies.play,
+    "quorum": quorum.play,
+    "replicas": replica_run.play,
     "sdk_programs": sdk_programs.play,
-    "streams_group": test_streams_groups.test_streams_groups_survive_random_faults,
-    "shares": test_share_groups.test_share_groups_survive_random_faults,
-    "transactional_replicas": test_transactional_replicas.test_transactions_on_replicas_survive_random_faults,
-    "transactions": (
-        test_transactions.test_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved
-    ),
+    "transactional_replicas": transactional_run.play,
 }
 
 
 @pytest.mark.parametrize("world", WORLDS)
 def test_every_rule_holds_under_random_faults(world: str) -> None:
-    WORLDS[world](1)
+    WORLDS[world](SEED)
+
+
+def test_a_cluster_acknowledges_records_under_random_faults() -> None:
+    outcome = run_plan(draw(SEED))
+    assert outcome.error is None, outcome.transcript
+    assert outcome.acked
+
+
+def test_delayed_records_arrive_under_random_faults() -> None:
+    world = delays.play(SEED)
+    assert world.delays.acknowledged
+    assert world.retries.copies_delivered
+
+
+def test_jobs_are_finished_under_random_faults() -> None:
+    world = shares.play(SEED)
+    assert any(job.final_by is not None for job in world.oracle.jobs.values())
+
+
+def test_transactions_are_confirmed_under_random_faults() -> None:
+    world = transactions.play(SEED)
+    assert any(transaction.confirmed for transaction in world.ledger.transactions)
+
+
+def test_a_streams_group_survives_random_faults() -> None:
+    assert streams_group.play(SEED).fault_count
+
+
+def test_the_replicas_of_one_partition_agree_whoever_leads() -> None:
+    """These histories are so short that many of them run."""
+    for seed in range(SEED, SEED + 50):
+        min_isr, steps = one_partition.draw(seed)
+        assert one_partition.play(min_isr, steps) is None, f"seed {seed}"

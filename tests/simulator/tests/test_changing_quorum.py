@@ -6,10 +6,9 @@ A failure names its seed; `KLAMM_SEED=n` runs only that seed.
 from __future__ import annotations
 
 import pytest
-from simulator.tests.test_quorum import seeds
 from simulator.worlds.changing_quorum import play
+from simulator.worlds.quorum import SEEDS_A_TEST, seeds
 
-SEEDS_A_TEST = 25
 SEEDS = 100
 
 

@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from simulator.kafka_run import run_kafka_clients
+from simulator.kafka_run import play, run_kafka_clients
 
 CALM = ("calm",) * 4
-FAULTS = (
-    "kill_broker", "reset", "restart", "cut", "reconnect", "pause_broker", "stop_broker", "restart", "isolate",
-    "reconnect",
-)  # fmt: skip
 
 
 def test_nothing_fails_where_nothing_happens() -> None:
@@ -24,9 +20,4 @@ def test_nothing_fails_where_nothing_happens() -> None:
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_rules_hold_while_everything_fails(seed: int) -> None:
-    ledger = run_kafka_clients(seed, FAULTS, crashes=2).ledger
-    assert ledger.polls and ledger.owned
-    acked = {(send.place, send.offset): send.value for send in ledger.sends if send.strong and send.offset is not None}
-    assert acked
-    for poll in ledger.polls:
-        assert acked.get((poll.place, poll.offset), poll.value) == poll.value
+    play(seed)

@@ -2,39 +2,10 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
-from simulator.worlds.quorum import QuorumWorld, random_fault
+from simulator.worlds.quorum import SEEDS_A_TEST, QuorumWorld, play, seeds
 
-SEEDS_A_TEST = 25
 SEEDS = 300
-
-
-def seeds(block: int) -> range:
-    wanted = os.environ.get("KLAMM_SEED")
-    if wanted is not None:
-        return range(int(wanted), int(wanted) + 1)
-    return range(block * SEEDS_A_TEST, (block + 1) * SEEDS_A_TEST)
-
-
-def play(seed: int) -> QuorumWorld:
-    """Runs a quorum under random faults for some seconds, then without any."""
-    network = QuorumWorld(seed, nodes=5 if seed % 7 == 0 else 3)
-    random = network.random
-    for node_id in network.voters:
-        network.start(node_id)
-    number = 0
-    for _ in range(random.randrange(20, 60)):
-        random_fault(network)
-        for _ in range(random.randrange(6)):
-            number += 1
-            network.propose(f"c{number}", random.choice([None, None, random.choice(network.voters)]))
-            network.run(random.randrange(10))
-        network.run(random.randrange(120))
-    network.settle()
-    network.check_hand_over()
-    return network
 
 
 @pytest.mark.full(keep=2)

@@ -31,6 +31,7 @@ from simulator.worlds.classic_group_oracles import Oracles
 WALL_MS = 1_700_000_000_000
 FAULTS = ("crash", "crash", "leave", "silence", "disconnect", "disconnect", "cut", "fail over", "calm", "metadata")
 _ERRORS = (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+SETTLE_MS = 120_000
 
 
 @dataclass
@@ -227,3 +228,19 @@ class ClassicGroupWorld:
         generations = {client.owned_generation for client in running}
         stable = self.group.state is GroupState.STABLE and generations == {self.group.generation_id}
         return stable and len(self.group.described().members) == len(running)
+
+
+def play(seed: int) -> None:
+    """Runs a group under random faults, and checks that it settles once they end."""
+    world = ClassicGroupWorld(seed)
+    for _ in range(world.random.randint(5, 40)):
+        world.run(world.random.choice((5, 20, 200, 2_000, 8_000)))
+        world.trouble()
+    world.heal()
+    for _ in range(SETTLE_MS // 1_000):
+        world.run(1_000)
+        if world.is_settled():
+            break
+    assert world.is_settled(), "the group does not come to rest"
+    world.oracles.finish()
+    assert world.oracles.taken_up

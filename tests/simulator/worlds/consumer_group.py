@@ -15,6 +15,7 @@ from klamm.broker.coordination.effects import Append, Effects, Reply, StateRecor
 from klamm.broker.groups.group_request import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResult,
+    GroupState,
     OffsetCommitRequest,
     OffsetToCommit,
 )
@@ -23,6 +24,7 @@ from klamm.proto.identifiers import Offset
 
 TopicPartition = tuple[UUID, int]
 SESSION_MS = 45_000
+STEPS = 300
 
 
 @dataclass
@@ -298,3 +300,23 @@ class ConsumerGroupWorld:
                 consumer.work()
                 self.beat(consumer)
             self.check()
+
+
+def play(seed: int) -> None:
+    """Runs a group under random faults, and checks that each partition ends up with one owner."""
+    group = ConsumerGroupWorld(seed)
+    for _ in range(4):
+        group.start_consumer()
+    for _ in range(STEPS):
+        group.step()
+    group.settle()
+    wanted = group.test.group._state.topics.values()
+    everything = {(topic.topic_id, number) for topic in wanted for number in range(topic.partition_count)}
+    owned = [one for consumer in group.consumers for one in consumer.owned]
+    assert len(owned) == len(set(owned))
+    if group.consumers:
+        assert group.test.group.state is GroupState.STABLE
+        assert set(owned) == everything
+        assert {consumer.assigned == consumer.owned for consumer in group.consumers} == {True}
+    else:
+        assert group.test.group.state is GroupState.EMPTY

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import heapq
 import json
+import os
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -39,6 +40,7 @@ FAST = RaftConfig(
     snapshot_entries_max=15,
     snapshot_chunk_bytes=200,
 )
+SEEDS_A_TEST = 25
 
 
 class TurningClock(FakeClock):
@@ -425,3 +427,30 @@ def random_fault(network: QuorumWorld) -> None:
             network.hand_over()
         case _:
             pass
+
+
+def seeds(block: int) -> range:
+    """Returns the seeds of one test case, or only the one that `KLAMM_SEED` names."""
+    wanted = os.environ.get("KLAMM_SEED")
+    if wanted is not None:
+        return range(int(wanted), int(wanted) + 1)
+    return range(block * SEEDS_A_TEST, (block + 1) * SEEDS_A_TEST)
+
+
+def play(seed: int) -> QuorumWorld:
+    """Runs a quorum under random faults for some seconds, then without any."""
+    network = QuorumWorld(seed, nodes=5 if seed % 7 == 0 else 3)
+    random = network.random
+    for node_id in network.voters:
+        network.start(node_id)
+    number = 0
+    for _ in range(random.randrange(20, 60)):
+        random_fault(network)
+        for _ in range(random.randrange(6)):
+            number += 1
+            network.propose(f"c{number}", random.choice([None, None, random.choice(network.voters)]))
+            network.run(random.randrange(10))
+        network.run(random.randrange(120))
+    network.settle()
+    network.check_hand_over()
+    return network

@@ -6,17 +6,20 @@ import asyncio
 from collections.abc import Coroutine
 from random import Random
 from typing import Any, Final
+from unittest.mock import patch
 
 from harness.fetching import fetch_from
 from harness.record_batches import record_batch
-from harness.virtual_loop import VirtualLoop
+from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch, PartitionProduce
+from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import batches, set_offset_and_epoch
+from simulator.worlds import replicas
 from simulator.worlds.replicas import ReplicaWorld, SimulatedBroker
-from simulator.worlds.replication_oracles import Oracles
+from simulator.worlds.replication_oracles import Oracles, read_log
 
 FAULTS: Final = (
     *("kill", "kill", "restart", "restart", "stop", "controller", "preferred", "calm", "calm"),
@@ -237,3 +240,34 @@ def _raise_failures(tasks: list[asyncio.Task[None]]) -> None:
             error = task.exception()
             if error is not None:
                 raise error
+
+
+def play(seed: int) -> None:
+    """Runs a seed, and shows every truncation to the oracles."""
+    runs: list[Run] = []
+    truncate = Partition._truncate_to
+
+    def truncating(partition: Partition, offset: Offset) -> None:
+        before = read_log(partition.log)
+        truncate(partition, offset)
+        cut = {base: data for base, data in before.items() if base >= partition.log.log_end_offset}
+        runs[0].oracles.truncated(partition, cut)
+
+    async def main(loop: VirtualLoop) -> None:
+        runs.append(Run(loop, seed))
+        try:
+            await runs[0].run()
+        except BaseException:
+            print(f"KLAMM_SEED={seed}")
+            print(runs[0].cluster.describe())
+            raise
+
+    # Failovers are difficult when followers learn of the high watermark late.
+    delay_ms = Random(seed).choice((50, HIGH_WATERMARK_DELAY_MS))
+    with (
+        patch.object(Partition, "_truncate_to", truncating),
+        patch.object(replicas, "HIGH_WATERMARK_DELAY_MS", delay_ms),
+    ):
+        run_virtual(main)
+    oracles = runs[0].oracles
+    print(f"seed {seed}: acks {runs[0].acks} leaderships {oracles.leaderships} truncations {oracles.truncations}")

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from harness.record_batches import record_batch
-from harness.virtual_loop import VirtualLoop
+from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition_request import Fetch, PartitionFetch, PartitionProduce
@@ -329,3 +329,20 @@ class TransactionRun(Run):
                 offset = Offset(header.next_offset)
                 self.oracles.read_to[number] = offset
             await asyncio.sleep(self.random.choice((0.0, 0.01)))
+
+
+def play(seed: int) -> None:
+    """Runs a seed, and prints the state of the cluster if a rule breaks."""
+    runs: list[TransactionRun] = []
+
+    async def main(loop: VirtualLoop) -> None:
+        runs.append(TransactionRun(loop, seed))
+        try:
+            await runs[0].run()
+        except BaseException:
+            print(f"KLAMM_SEED={seed}")
+            print(runs[0].cluster.describe())
+            raise
+
+    run_virtual(main)
+    print(f"seed {seed}: acks {runs[0].acks} transactions with records {runs[0].oracles.ended}")
