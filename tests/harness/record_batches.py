@@ -26,6 +26,7 @@ def record_batch(
     compression: int = 0,
     transactional: bool = False,
     key: bytes | None = None,
+    headers: Sequence[tuple[str, bytes]] = (),
 ) -> bytearray:
     """One batch with a record for each value, all with the same key. `timestamps` is one time for all records, or one
     for each."""
@@ -35,7 +36,7 @@ def record_batch(
     )
     for index, value in enumerate(values):
         timestamp = timestamps if isinstance(timestamps, int) else timestamps[index]
-        builder.append(index, timestamp, key, value, [])
+        builder.append(index, timestamp, key, value, list(headers))
     batch = bytearray(builder.build())
     set_offset_and_epoch(batch, base_offset, leader_epoch)
     return batch

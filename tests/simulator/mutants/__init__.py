@@ -1,4 +1,4 @@
-"""Planted bugs (mutants). The simulator must find each of them, or it has a gap (`python -m simulator.mutants`)."""
+"""Planted bugs (mutants). A seed or a scripted test must find each of them (`python -m simulator.mutants`)."""
 
 from __future__ import annotations
 
@@ -62,4 +62,6 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
 )
 """All mutants, in the order of the table."""
 
-__all__ = ["MUTANTS", "Mutant"]
+MUTANTS_BY_NAME: Final = {mutant.name: mutant for mutant in MUTANTS}
+
+__all__ = ["MUTANTS", "MUTANTS_BY_NAME", "Mutant"]

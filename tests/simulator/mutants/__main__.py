@@ -1,62 +1,54 @@
-"""`python -m simulator.mutants [NAME...] [--seeds 2000] [--first 0] [--jobs 2] [--write]`: which seeds find which bug.
-
-The exit code is 1 if a bug was not found. --write replaces the rows of tests/simulator/mutants/README.md with the
-results. --quick N plants only the bugs that took at most N/2 seeds when the page was written, and gives each of them N
-seeds.
-"""
+"""Plants each bug, and checks that a seed or a scripted test finds it. The exit code is 1 if a bug survives."""
 
 from __future__ import annotations
 
 import argparse
-import multiprocessing
 import sys
-from concurrent.futures import ProcessPoolExecutor, as_completed
+from concurrent.futures import as_completed
 
-from simulator.mutants import MUTANTS
-from simulator.mutants.hunt import Caught, hunt_named
-from simulator.mutants.table import line, seeds_needed, write
+from simulator.mutants import MUTANTS_BY_NAME, table
+from simulator.mutants.hunt import SCRIPTED_TEST, hunt
+from simulator.worlds.table import worker_pool
 
 
 def main() -> int:
-    known = [mutant.name for mutant in MUTANTS]
-    parser = argparse.ArgumentParser(
-        prog="python -m simulator.mutants", description="Planted bugs, and who finds them."
-    )
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(known)}; all of them if none is given")
-    parser.add_argument("--seeds", type=int, default=2_000, help="at most this many for each")
-    parser.add_argument("--first", type=int, default=0, help="the first seed")
+    parser = argparse.ArgumentParser(prog="python -m simulator.mutants", description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="NAME", help="mutants of README.md; the default is all of them")
+    parser.add_argument("--rule", help="only the mutants of this rule, such as 12 or D3")
+    parser.add_argument("--seeds-only", action="store_true", help="use seeds even if a mutant has a scripted test")
+    parser.add_argument("--seconds", type=float, default=180, help="the processor time for the seeds of one mutant")
     parser.add_argument("--jobs", type=int, default=2, help="worker processes")
-    parser.add_argument("--write", action="store_true", help="keep what was seen in tests/simulator/mutants/README.md")
-    parser.add_argument("--quick", type=int, metavar="N", help="those that are found soon, within N seeds")
+    parser.add_argument("--write", action="store_true", help="keep the results in tests/simulator/mutants/README.md")
     given = parser.parse_args()
-    if unknown := sorted(set(given.names) - set(known)):
+    if unknown := sorted(set(given.names) - set(MUTANTS_BY_NAME)):
         parser.error(f"there is no mutant {', '.join(unknown)}")
-    names, seeds = given.names or known, given.seeds
-    if given.quick is not None:
-        needed = seeds_needed()
-        names, seeds = [name for name in names if needed.get(name, given.quick) * 2 <= given.quick], given.quick
-    found = hunt_all(names, range(given.first, given.first + seeds), given.jobs, keep=given.write)
-    survivors = [each.mutant for each in found if not each.rule]
-    spent = sum(each.cpu_s for each in found)
-    print(f"{len(found) - len(survivors)} of {len(found)} mutants were found, in {spent:.0f} s of CPU")
-    if survivors:
-        print(f"not found: {', '.join(survivors)}")
+    names = given.names or list(MUTANTS_BY_NAME)
+    if given.rule is not None:
+        of_rule = table.mutants_of_rule(given.rule)
+        names = [name for name in names if name in of_rule]
+    if not names:
+        parser.error(f"there is no mutant of rule {given.rule}")
+
+    last_seeds = table.last_seeds()
+    results = []
+    with worker_pool(given.jobs) as workers:
+        hunts = [
+            workers.submit(hunt, name, last_seeds.get(name), given.seconds, seeds_only=given.seeds_only)
+            for name in names
+        ]
+        for finished in as_completed(hunts):
+            result, cpu_s = finished.result()
+            results.append(result)
+            print(f"{cpu_s:5.1f} s  {result}", flush=True)
+            if given.write:
+                table.write([result])
+
+    survivors = [result for result in results if result.found_by is None]
+    scripted = sum(result.found_by == SCRIPTED_TEST for result in results)
+    print(f"{len(results) - len(survivors)} of {len(results)} mutants were found, {scripted} of them by scripted tests")
+    for result in survivors:
+        print(result)
     return 1 if survivors else 0
-
-
-def hunt_all(names: list[str], seeds: range, jobs: int, *, keep: bool = False) -> list[Caught]:
-    """Runs each mutant in a worker process, prints the table as it grows, and writes it to the page if
-    `keep` is set."""
-    context = multiprocessing.get_context("spawn")
-    found: list[Caught] = []
-    # Without max_tasks_per_child: in Python 3.11 a pool hangs when it has to replace its last worker.
-    with ProcessPoolExecutor(jobs, mp_context=context) as workers:
-        for done in as_completed([workers.submit(hunt_named, name, seeds) for name in names]):
-            found.append(done.result())
-            if keep:
-                write(found[-1:])
-            print(line(found[-1]), flush=True)
-    return found
 
 
 if __name__ == "__main__":

@@ -151,6 +151,7 @@ def test_the_operator_resolves_a_conflict_that_an_election_finds_in_a_late_repli
     assert "unclean t-0" in outcome.transcript
 
 
+@pytest.mark.mutant("unreachable_leader_stays")
 @pytest.mark.rules("38")
 def test_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None:
     async def script(world: ClusterWorld) -> None:

@@ -8,15 +8,16 @@ from types import FunctionType
 from typing import Any
 
 import pytest
+from harness.marked_tests import marked_tests
 from klamm.controller.decisions import brokers, state
 from simulator.damage.faults import DAMAGE_FAULTS
 from simulator.damage.scripts import BLACKOUT, KINDS
 from simulator.faults import FAULTS
 from simulator.mutants import MUTANTS, Mutant, table
-from simulator.mutants.hunt import Caught
+from simulator.mutants.hunt import SCRIPTED_TEST, Result, hunt_with_seeds
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
-from simulator.worlds.table import WORLDS
+from simulator.worlds.table import WORLDS, World
 
 RULES = {*range(52), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
 RULES |= {f"S{number}" for number in range(1, 12)} | {f"D{number}" for number in range(1, 6)}
@@ -88,18 +89,41 @@ def test_a_rewrite_says_so_when_another_module_calls_the_function_by_a_name_of_i
 
 def test_the_page_keeps_the_rows_of_mutants_that_were_not_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table, "PAGE", tmp_path / "mutants.md")
+    table.PAGE.write_text("# Introduction\n")
     one, other, third = (mutant.name for mutant in MUTANTS[:3])
-    table.write(
-        [Caught(one, "rule 3", "text", 7, 8, 9.4, 0, ("kills", "network")), Caught(other, "", "", 9, 10, 3.0, 0, ())]
-    )
-    table.write([Caught(third, "liveness", "text", 1, 2, 1.0, 0, ())])
+    table.write([Result(one, "rule 3", "text", 7), Result(other, None, "")])
+    table.write([Result(third, "liveness", "text", 0)])
     seen = table.read()
     assert len(seen) == len(MUTANTS)
-    assert seen[one] == ("rule 3", "7", "8 (kills, network)", "9")
-    assert seen[other] == ("**not found**", "", "more than 10", "3")
-    assert seen[third] == ("liveness", "1", "2", "1")
-    assert seen[MUTANTS[3].name] == ("not run", "", "", "")
-    assert table.seeds_needed() == {one: 8, third: 2}
+    assert seen[one] == ("rule 3", "7")
+    assert seen[other] == ("**not found**", "")
+    assert seen[third] == ("liveness", "0")
+    assert seen[MUTANTS[3].name] == ("not run", "")
+    assert table.last_seeds() == {one: 7, third: 0}
+    assert table.PAGE.read_text().startswith("# Introduction\n")
+
+
+def test_the_page_says_which_mutants_have_a_scripted_test() -> None:
+    on_page = {name for name, (found_by, _) in table.read().items() if found_by == SCRIPTED_TEST}
+    assert on_page == set(marked_tests("mutant"))
+
+
+def test_mutants_can_be_chosen_by_their_rule() -> None:
+    assert "replica_joins_without_the_log_start" in table.mutants_of_rule("D3") - table.mutants_of_rule("3")
+    assert "ack_before_high_watermark" in table.mutants_of_rule("3")
+
+
+def test_a_seed_that_also_fails_without_the_mutant_has_not_found_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def play(seed: int) -> list[str]:
+        assert seed != 1
+        assert seed != 2 or _Ground().response() == 42
+        return []
+
+    monkeypatch.setitem(WORLDS, "example", World(play))
+    changes = (rewrite(_Ground, "response", ("* 2", "* 3")),)
+    mutant = Mutant("wrong", "does wrong", "what is right", (1,), changes, world="example")
+    assert hunt_with_seeds(mutant, range(2), cpu_s_max=60).found_by is None
+    assert hunt_with_seeds(mutant, range(4), cpu_s_max=60).seed == 2
 
 
 def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:

@@ -163,6 +163,7 @@ def test_retention_counts_both_tiers_once_and_turning_it_off_drops_the_history()
     with_topic(scenario, brokers=1)
 
 
+@pytest.mark.mutant("new_replica_waits_for_the_bucket")
 def test_a_new_replica_skips_the_history_and_knows_its_producers() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(5, settles=False)

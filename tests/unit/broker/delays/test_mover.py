@@ -87,6 +87,7 @@ async def test_a_record_that_fits_only_without_its_compression_arrives(leader: S
         assert ladder.arrived() == values
 
 
+@pytest.mark.mutant("deleted_while_it_is_copied")
 @pytest.mark.rules("D2")
 @with_share_leader()
 async def test_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:

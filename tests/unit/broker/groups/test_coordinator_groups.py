@@ -125,6 +125,7 @@ def test_waiting_requests_are_refused_at_once_when_the_leadership_is_lost() -> N
     run(scenario, brokers=(1, 2, 3))
 
 
+@pytest.mark.mutant("commit_without_leader_epoch")
 @pytest.mark.rules("21")
 def test_nothing_of_an_earlier_epoch_is_acked_in_a_later_one_of_the_same_broker() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
@@ -146,6 +147,7 @@ def test_nothing_of_an_earlier_epoch_is_acked_in_a_later_one_of_the_same_broker(
     run(scenario, brokers=(1, 2, 3))
 
 
+@pytest.mark.mutant("deposed_coordinator_tells_offsets")
 @pytest.mark.rules("21")
 def test_a_deposed_coordinator_tells_nothing_once_another_has_begun() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:

@@ -88,6 +88,7 @@ def test_an_offset_waits_for_the_end_of_its_transaction_whoever_coordinates_then
     run(scenario)
 
 
+@pytest.mark.mutant("late_commit_replaces_newer_offsets")
 @pytest.mark.rules("T33")
 def test_a_commit_of_protocol_1_that_comes_late_replaces_no_newer_offset() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:

@@ -80,6 +80,7 @@ def test_a_read_stops_below_its_end_also_in_a_gap(disk: FakeFileSystem) -> None:
         assert got == [(base, base + count) for base, count, _ in PLACES if base + count <= end]
 
 
+@pytest.mark.mutant("gaps_not_stored")
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("epochs", [True, False], ids=["with epochs", "epochs lost"])
 def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean: bool, epochs: bool) -> None:

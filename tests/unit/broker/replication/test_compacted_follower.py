@@ -23,6 +23,7 @@ from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset
 from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse
 
 
+@pytest.mark.mutant("log_cut_below_what_was_cleaned")
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
 def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart: bool) -> None:
     disk, leader = CleanedDisk(), CleanedDisk()

@@ -34,6 +34,7 @@ def new_leader(cluster: ReplicaWorld) -> int:
     return 2 if led(cluster, 2) else 3
 
 
+@pytest.mark.mutant("deposed_leader_sends_readers_back")
 @pytest.mark.rules("15")
 def test_a_deposed_leader_does_not_have_a_reader_begin_again() -> None:
     async def test(cluster: ReplicaWorld) -> None:

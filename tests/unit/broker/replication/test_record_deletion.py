@@ -6,11 +6,12 @@ import asyncio
 
 import pytest
 from harness.keyed_logs import keyed_batch
-from harness.three_replicas import delete, manager, simulated
+from harness.three_replicas import delete, manager, partition, produce, simulated, topic
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.record_deletion import RecordDeletion, RecordDeletionOutcome
 from klamm.cluster.process import time_slice
 from klamm.proto.command_pb2 import Command, DeleteTopicsCommand, TopicReference
+from klamm.proto.delays import BINDING, DELIVER_AFTER, LADDER_SUFFIX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, Offset, TopicPartition
 from simulator.worlds.replicas import ReplicaWorld
@@ -172,5 +173,35 @@ def test_a_deletion_that_is_given_up_leaves_no_listener_behind(monkeypatch: pyte
             await asyncio.wait([deleting])
             assert not any(leader.low_watermark_listeners for leader in leaders)
         assert most == len(numbers)
+
+    simulated(test)
+
+
+@pytest.mark.mutant("replica_joins_without_the_log_start")
+@pytest.mark.rules("D3")
+def test_a_replica_of_a_ladder_joins_the_isr_only_when_it_has_the_log_start() -> None:
+    """The log start says which records were moved. A leader without it would deliver them again."""
+
+    async def test(cluster: ReplicaWorld) -> None:
+        ladder = f"t{LADDER_SUFFIX}"
+        await topic(cluster)
+        settings = {**REQUIRED_SETTINGS, BINDING: str(cluster.image.topics["t"].topic_id)}
+        await topic(cluster, ladder, (1, 2, 3), **settings)
+        headers = [(DELIVER_AFTER, b"%d" % cluster.now_ms)]
+        outcome = await produce(cluster, 1, b"moved", b"waiting", name=ladder, headers=headers, is_own_state=True)
+        assert not outcome.error
+        cluster.cut(1, 3, break_streams=True)
+        cluster.fence(BrokerId(3))
+        await cluster.until(lambda: 3 not in cluster.partition(ladder, 0).isr)
+        partition(cluster, 1, ladder).log.advance_log_start_to(Offset(1))
+        follower_log = partition(cluster, 3, ladder).log
+        assert (follower_log.log_start_offset, follower_log.log_end_offset) == (0, 2)
+        await cluster.until(lambda: cluster.image.brokers[BrokerId(3)].active)
+
+        # The controller can now accept the follower long before a response of the leader reaches it.
+        cluster.delays_ms = (100.0,)
+        cluster.reconnect_all()
+        await cluster.until(lambda: 3 in cluster.partition(ladder, 0).isr)
+        assert follower_log.log_start_offset == 1
 
     simulated(test)

@@ -77,6 +77,7 @@ def test_an_end_that_was_held_up_does_not_end_the_next_transaction() -> None:
     assert client.state == "CompleteCommit"
 
 
+@pytest.mark.mutant("late_requests_taken")
 @pytest.mark.rules("T2")
 def test_a_late_end_over_the_newer_of_two_connections_does_not_end_the_next_transaction() -> None:
     client = OldClient()

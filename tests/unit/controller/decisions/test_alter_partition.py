@@ -42,6 +42,7 @@ def test_the_isr_it_has_already_is_no_change() -> None:
     assert cluster.image.end_offset == offset
 
 
+@pytest.mark.mutant("stale_alter_partition_accepted")
 @pytest.mark.rules("9", "11")
 @pytest.mark.parametrize(
     ("fields", "error"),
@@ -79,6 +80,7 @@ def test_checks_stand_in_kafkas_order(fields: dict[str, Any], error: ErrorCode) 
         assert (outcome.leader, outcome.leader_epoch, outcome.partition_epoch) == (-1, -1, -1)
 
 
+@pytest.mark.mutant("isr_of_an_old_incarnation")
 @pytest.mark.rules("7")
 def test_no_fenced_leaving_or_stale_member_joins() -> None:
     cluster = three()

@@ -603,6 +603,7 @@ def cut_off_leader(scene: Scene) -> None:
     scene.probed(3, reachable=[2], unreachable=[1])
 
 
+@pytest.mark.mutant("unreachable_leader_elected_again")
 @pytest.mark.rules("38")
 @pytest.mark.parametrize(("minimum", "isr"), [("2", [1]), ("2", [1, 2, 3]), ("1", [1, 2, 3])])
 def test_a_leader_that_no_follower_reaches_gives_way_and_stays_away(minimum: str, isr: list[int]) -> None:

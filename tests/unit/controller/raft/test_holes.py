@@ -590,3 +590,19 @@ def test_the_import_leaves_the_socket_module_as_it_was(module: str, works: bool)
     program = f"import {module}, socket; print(socket.inet_ntop(socket.AF_INET6, bytes(15) + bytes([1])))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (done.returncode == 0, done.stdout.strip()) == (works, "::1" if works else "")
+
+
+@pytest.mark.mutant("votes_for_a_shorter_log")
+@pytest.mark.rules("25")
+@pytest.mark.parametrize("pre_vote", [False, True])
+@pytest.mark.parametrize(("last_index", "last_term", "gets_vote"), [(3, 2, False), (9, 1, False), (4, 2, True)])
+def test_a_candidate_gets_a_vote_only_if_its_log_is_as_new_as_that_of_the_voter(
+    last_index: int, last_term: int, gets_vote: bool, pre_vote: bool
+) -> None:
+    node = Node()
+    node.append(entries(2, 4, term=2), previous=(1, 0), commit=1, term=2)
+    node.clock.now_ms += 5_000  # the leader has gone silent
+    request = RequestVote(term=3, last_log_index=last_index, last_log_term=last_term, pre_vote=pre_vote)
+    sent = node.receive(2, request_vote=request)
+    votes = [message.vote_granted for _, message in sent if message.HasField("vote_granted")]
+    assert any(not vote.refused for vote in votes) == gets_vote

@@ -110,6 +110,7 @@ def test_records_without_a_key_go_and_are_counted() -> None:
     assert result.records_invalid == 1
 
 
+@pytest.mark.mutant("tombstones_go_at_once")
 @CODECS
 def test_a_tombstone_gets_a_horizon_and_goes_when_that_has_passed(compression: int) -> None:
     batch = keyed_batch([(b"a", None), (LONG, b"x" * 200), (b"b", None)], base_offset=5, compression=compression)

@@ -158,6 +158,7 @@ def test_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
             assert all(manager.logs.high_watermark(key) <= log.log_end_offset for key, log in manager.logs.items())
 
 
+@pytest.mark.mutant("transaction_index_believed")
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("ending", ["index", ".txnindex", ".snapshot", ".summary", "-checkpoint"])

@@ -106,6 +106,7 @@ def test_sequences_wrap(states: States) -> None:
     assert other.produce(0) == 1
 
 
+@pytest.mark.mutant("unknown_producer_begins_anywhere")
 @pytest.mark.rules("17")
 def test_a_producer_that_was_never_here_begins_at_zero_under_a_later_leader(states: States) -> None:
     """Its earlier batches went to an earlier leader and are lost; an ack of this batch would suggest otherwise."""

@@ -212,6 +212,7 @@ def test_a_replica_below_the_high_watermark_does_not_join() -> None:
     assert proposed(leader.fetched(3, 100)) == [{1, 2, 3}]
 
 
+@pytest.mark.mutant("expand_without_epoch_start")
 @pytest.mark.rules("8")
 def test_a_replica_below_the_start_of_the_leader_epoch_does_not_join() -> None:
     # The leader may hold records above its own high watermark that its predecessor has committed.

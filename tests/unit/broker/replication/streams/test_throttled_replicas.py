@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from random import Random
 
 import pytest
 from harness.follower import follower_of, image, response
 from harness.keyed_logs import CleanedDisk, append_keyed
 from harness.leader_session import TOPIC_ID, SessionFixture, at
+from harness.three_replicas import produce, replica, simulated, topic
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.replication_quota import ReplicationQuota
 from klamm.broker.replication.streams.follower_session import FollowerSession
@@ -16,6 +18,7 @@ from klamm.cluster.image import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse, ReplicaPosition
+from simulator.worlds.replicas import ReplicaWorld
 
 EPOCH = 6
 
@@ -218,3 +221,23 @@ def test_a_resting_position_that_also_waits_for_its_log_start_is_answered_once(f
     assert [data.log_start_offset for data in fixture.responses()] == [1]
     fixture.pass_time(REST_MS_MAX)
     assert fixture.responses() == []
+
+
+@pytest.mark.mutant("throttle_outlives_its_end")
+def test_a_throttled_follower_catches_up_as_soon_as_the_throttle_is_removed() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1,), follower_replication_throttled_replicas="*", min_insync_replicas="1")
+        for _ in range(3):
+            assert not (await produce(cluster, 1, bytes(600_000))).error
+        cluster.controller.configure(None, follower_replication_throttled_rate="100")
+        cluster.reassign("t", 0, [1, 2])
+        await cluster.until(lambda: replica(cluster, 2))
+        follower = replica(cluster, 2)
+        assert follower is not None
+        await asyncio.sleep(1)
+        assert 0 < follower.log.log_end_offset < 3
+
+        cluster.controller.configure(None, follower_replication_throttled_rate=None)
+        await cluster.until(lambda: follower.log.log_end_offset == 3, timeout_s=1)
+
+    simulated(test)
