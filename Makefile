@@ -5,6 +5,7 @@ BIN := $(VENV)/bin
 
 .PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
 .PHONY: test test-all check simulate chaos disasters bench proto docs site wheels clean
+.PHONY: check-types check-style check-layers check-platforms check-proto
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
 export PYTHONDONTWRITEBYTECODE =
@@ -73,14 +74,22 @@ demo-failover: $(VENV)/.run  ## kill brokers and controllers under load, and che
 
 # The tests of a file run in one worker, because they share a cluster. tests/conftest.py puts long files first.
 # A new worker would run the test again that has ended the last one, and so wait for its time-out again.
-PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0
+PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --durations 10
+PYTEST += --randomly-seed $(or $(TEST_SEED),0) $(if $(TEST_SEED),--hypothesis-profile search --hypothesis-seed $(TEST_SEED))
 
-test: $(VENV)/.test  ## run the quick tests: units, one seed of each simulated world, and a real cluster
-	$(PYTEST) -n $(or $(TEST_WORKERS),2) --part quick --durations 10
+test: $(VENV)/.test  ## run the quick tests: the core's units, one seed of each simulated world, and a real cluster
+	$(PYTEST) -n $(or $(TEST_WORKERS),2) --job quick
 
-# Tests with real processes spend much of their time waiting, so it takes four workers to keep two cores busy.
-test-all: dev  ## run all tests; some need Java, kcat or root, and are skipped without; PART=ci or PART=full runs only what .ci/run or .ci/run --full adds
-	$(PYTEST) -n $(or $(TEST_WORKERS),4) $(if $(PART),--part $(PART))
+# Tests with real processes spend much of their time waiting, so it takes three workers to keep two cores busy.
+test-all: dev  ## run all tests, or with JOB=sdk those of one job of CI; some need Java, kcat or root, and are skipped without; TEST_SEED=7 changes their order and examples
+	$(PYTEST) -n $(or $(TEST_WORKERS),3) $(if $(JOB),--job $(JOB))
+
+# .ci/run uses nox. It has its own environment, so that its dependencies cannot hide one that the tests lack.
+$(VENV)/nox/.made: Makefile | $(BIN)/python
+	@echo "Installing nox"
+	@$(BIN)/python -m venv --clear $(VENV)/nox
+	@$(INSTALL) $(VENV)/nox 'nox>=2025.10'
+	@touch $@
 
 WHEEL_TOOLS := $(VENV)/wheel-tools
 WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=4.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'
@@ -101,19 +110,29 @@ wheels: $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the
 	$(if $(filter-out 0,$(LOCAL)),scripts/build-local-wheel $(WHEEL_TOOLS),$(WHEEL_TOOLS)/bin/python -m cibuildwheel --output-dir dist dist/*.tar.gz)
 	@ls dist
 
+check: check-types check-style check-layers check-platforms check-proto  ## check types, style, layers and the generated gRPC code
+
+check-types: dev
+	$(BIN)/mypy
+
+check-style: dev
+	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
+
+check-layers: dev
+	$(BIN)/lint-imports --no-logo
+	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py
+
+check-platforms: dev
+	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
+	scripts/check-platform $(VENV) win32 proto transport client
+
 # The generator of the gRPC code is optional, because it needs an old Python.
-check: dev  ## check style, types, layers and the generated gRPC code
-	@if test -z "$(GENERATOR_PYTHON)"; then echo "$(NO_GENERATOR), so the generated code is not checked."; else \
+check-proto: dev
+	@if test -z "$(GENERATOR_PYTHON)"; then echo "NOT CHECKED: $(NO_GENERATOR)."; else \
 	  rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR) || exit 1; \
 	  test "$$(cat $(GENERATOR)/klamm/proto/*_pb2*.py* | cksum)" = "$$(cat proto/*_pb2*.py* | cksum)" || \
 	  { echo "The generated code in proto/ is out of date. Run: make proto"; exit 1; }; fi
-	$(BIN)/ruff check .
-	$(BIN)/ruff format --check .
-	$(BIN)/mypy
-	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
-	scripts/check-platform $(VENV) win32 proto transport client
-	$(BIN)/lint-imports --no-logo
-	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py
 
 simulate: dev  ## run all simulated worlds with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
 	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0)) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))

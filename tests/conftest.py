@@ -13,16 +13,18 @@ import pytest
 import typer.main
 from harness.compiled import skip_if_compiled
 from harness.watchdog import Watchdog, refuse_fork
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from klamm.deploy.machine.launcher import LAUNCHER
 from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
 
-pytest_plugins = ["harness.documented", "harness.parts", "harness.shared_clusters"]
+pytest_plugins = ["harness.documented", "harness.jobs", "harness.shared_clusters"]
 
-settings.register_profile("klamm", deadline=None)  # a busy machine must not fail a test
-settings.load_profile("klamm")
+# A busy machine must not fail a test. Only a search tries new examples, so that every other run can be repeated.
+settings.register_profile("fixed", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("search", settings.get_profile("fixed"), derandomize=False)
+settings.load_profile("fixed")
 
 # Most objects of a test are freed without the garbage collector. Running it less often saves time.
 gc.set_threshold(20_000)

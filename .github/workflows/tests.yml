@@ -5,11 +5,11 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 2 * * *" # every night, with the slow checks
+    - cron: "17 2 * * *" # every night, with the search and the builds
   workflow_call:
     inputs:
       full:
-        description: Also run the slow checks
+        description: Also run the search and the builds
         type: boolean
         default: false
 
@@ -21,11 +21,37 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  linux:
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150 # a full run takes up to 90 on two cores
+    timeout-minutes: 10
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
     env:
-      FULL: ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}
+      FULL: ${{ inputs.full || github.event_name == 'schedule' }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: List the jobs of .ci/noxfile.py
+        id: list
+        shell: bash
+        run: |
+          groups=(default areas)
+          if [ "$FULL" = true ]; then groups+=(search builds); fi
+          jobs=$(.ci/run --list --json --tags "${groups[@]}" | jq --compact-output 'map(.session)')
+          echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
+
+  linux:
+    name: ${{ matrix.job }}
+    needs: plan
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        job: ${{ fromJSON(needs.plan.outputs.jobs) }}
+    env:
+      JOB: ${{ matrix.job }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -40,20 +66,19 @@ jobs:
             3.13
             3.12
             3.11
-      - name: Install actionlint
-        if: env.FULL
+      - name: Install micromamba, with which jobs get S3 servers, Helm and actionlint
         run: |
-          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge actionlint
+          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
       # Docker makes the kernel drop forwarded packets, which can include those on the bridge of `make chaos`.
       - name: Let network namespaces reach each other
         run: sudo iptables --policy FORWARD ACCEPT
       # As root, the script installs kcat and the like, and tests can cut the network between nodes.
-      - name: Run all checks
+      - name: Run the job
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 .ci/run "$FULL"
+          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 .ci/run "$JOB"
 
-  readme:
+  first-commands:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     strategy:

@@ -40,8 +40,6 @@ def python(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.integration
-@pytest.mark.full
 @pytest.mark.parametrize(("campaign", "fault"), [("registry", "kill-leader"), ("service", "kill-broker-and-copy")])
 def test_a_round_of_a_campaign_passes_and_leaves_no_folder(tmp_path: Path, campaign: str, fault: str) -> None:
     done = python("-m", "campaigns", campaign, "--rounds=1", f"--only={fault}", "--seed=1")
@@ -49,8 +47,6 @@ def test_a_round_of_a_campaign_passes_and_leaves_no_folder(tmp_path: Path, campa
     assert not list(tmp_path.glob("klamm-campaign-*"))
 
 
-@pytest.mark.integration
-@pytest.mark.full
 def test_a_lost_record_fails_the_run_and_keeps_its_files(tmp_path: Path) -> None:
     done = python("-c", LOSE_RECORDS)
     assert done.returncode == 1, done.stdout + done.stderr

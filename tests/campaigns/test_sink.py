@@ -6,11 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 
-
-@pytest.mark.full
-@pytest.mark.integration
 def test_a_short_campaign_finds_every_record_once() -> None:
     command = [sys.executable, "-m", "campaigns.sink", "--store", "folder", "--topic", "states", "--kills", "3"]
     subprocess.run(command, cwd=Path(__file__).parents[1], check=True)

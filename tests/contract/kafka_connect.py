@@ -24,7 +24,7 @@ from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.ports import PortReservation
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]  # Maven may have to bring the jars first
+pytestmark = pytest.mark.timeout(600)  # Maven may have to bring the jars first
 
 USER = "copier"
 GROUP = "copies"

@@ -25,7 +25,7 @@ from harness.waiting import wait_for
 from klamm.client import Admin, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.timeout(1800)
 
 LONG_WAIT_S: Final = 180
 REPLICATED: Final = {

@@ -44,7 +44,7 @@ SEPARATE = (
 )
 """Controllers first, as the documentation says. One of each kind goes back and comes again."""
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
 
 
 class Versions:

@@ -14,7 +14,7 @@ from contract.access_by_request.klamm_side import new_cluster, outcomes_of_klamm
 from contract.access_by_request.page import PAGE, page, recorded
 from klamm.broker.kafka.table import APIS
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("security")
 
 
 def test_no_api_is_forgotten() -> None:
@@ -22,7 +22,7 @@ def test_no_api_is_forgotten() -> None:
     assert {row.api for row in KAFKA_REQUESTS} == {api.name for api in APIS.values()}
 
 
-@pytest.mark.full
+@pytest.mark.job("java")
 def test_the_page_shows_what_comes_back() -> None:
     with new_cluster() as cluster:
         over_kafka, over_grpc = asyncio.run(outcomes_of_klamm(cluster))

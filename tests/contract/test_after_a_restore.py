@@ -26,7 +26,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.tables import scan
 from klamm.testing.relay import Relay
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
 
 ORDERS = TopicPartition(TOPIC, 0)
 GROUPS = ("java", *LIBRARIES)

@@ -10,8 +10,6 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from contract.kafka_clients import create_topic
 from harness.waiting import PROMPT_S, WAIT_S
 
-pytestmark = pytest.mark.integration
-
 
 async def read(consumer: AIOKafkaConsumer, count: int) -> list[bytes]:
     async def read_them() -> list[bytes]:
@@ -26,6 +24,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.parametrize("compression", [None, "gzip", "snappy", "lz4", "zstd"])
 def test_idempotent_producer(three_servers: str, name: str, compression: str | None) -> None:
     async def main() -> None:
@@ -40,6 +39,7 @@ def test_idempotent_producer(three_servers: str, name: str, compression: str | N
     asyncio.run(main())
 
 
+@pytest.mark.job("main-paths")
 def test_group_commit_and_resume(servers: str, name: str) -> None:
     options = {"bootstrap_servers": servers, "group_id": name, "auto_offset_reset": "earliest"}
 

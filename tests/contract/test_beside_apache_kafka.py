@@ -49,9 +49,8 @@ from klamm.proto.identifiers import Offset, ProducerId
 from klamm.proto.identifiers import TopicPartition as KlammPartition
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 REWRITTEN = re.compile(r".*-checkpoint(\.tmp)?|(?!idle-).*-\d+(\.\w+-delete)?")

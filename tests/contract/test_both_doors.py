@@ -14,8 +14,6 @@ from kafka import KafkaConsumer
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 COUNT = 300
 
 
@@ -38,6 +36,7 @@ def test_from_grpc_to_kafka(plain_cluster: LocalCluster, name: str, compression:
     confluent.close()
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.parametrize("compression", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_from_kafka_to_grpc(plain_cluster: LocalCluster, name: str, compression: str) -> None:
     servers = plain_cluster.kafka_bootstrap_servers
@@ -53,6 +52,7 @@ def test_from_kafka_to_grpc(plain_cluster: LocalCluster, name: str, compression:
     assert (records[0].key, records[0].timestamp, list(records[0].headers)) == (b"k", YESTERDAY_MS, [("h", b"1")])
 
 
+@pytest.mark.job("main-paths")
 def test_topics_and_committed_offsets_are_the_same_behind_both(cluster: LocalCluster, name: str) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic(name, 2)])

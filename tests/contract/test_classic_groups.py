@@ -19,8 +19,6 @@ from harness.waiting import WAIT_S, wait_for
 from kafka import KafkaConsumer
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 OFFSETS_PARTITIONS = 5
 SESSION_MS = 6_000
 HEARTBEAT_MS = 200

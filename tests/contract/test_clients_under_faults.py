@@ -23,8 +23,6 @@ import pytest
 from harness.waiting import WAIT_S
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "clients-under-faults.md"
 ORDERS = aiokafka.TopicPartition("orders", 0)
 

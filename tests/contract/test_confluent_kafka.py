@@ -25,8 +25,6 @@ from harness.librdkafka import FREQUENT_METADATA
 from harness.record_batches import YESTERDAY_MS
 from harness.waiting import WAIT_S, wait_for
 
-pytestmark = pytest.mark.integration
-
 
 def produce(servers: str, topic: str, count: int, *, partition: int = 0, **options: Any) -> list[Message]:
     delivered: list[Message] = []
@@ -66,6 +64,7 @@ def test_a_program_logs_nothing_about_telemetry(servers: str, caplog: pytest.Log
     assert "client instance id changed" not in caplog.text
 
 
+@pytest.mark.job("main-paths")
 def test_delivery_callbacks_and_a_topic_that_comes_to_be(servers: str, name: str) -> None:
     delivered: list[Message] = []
     producer = Producer({"bootstrap.servers": servers})
@@ -119,6 +118,7 @@ def test_list_topics(servers: str, name: str) -> None:
     consumer.close()
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_commit_restart_and_resume(servers: str, name: str, protocol: str) -> None:
     create_topic(servers, name)
@@ -142,6 +142,7 @@ def test_commit_restart_and_resume(servers: str, name: str, protocol: str) -> No
     consumer.close()
 
 
+@pytest.mark.job("main-paths")
 def test_two_members_and_one_leaves(servers: str, name: str) -> None:
     """The same under KIP-848, whose heartbeats the broker paces, is in test_consumer_group_protocol.py."""
     create_topic(servers, name, 2)

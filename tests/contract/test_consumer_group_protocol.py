@@ -20,8 +20,6 @@ from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 BROKER_CONFIG = {
     "group.consumer.session.timeout.ms": "6000",
     "group.consumer.min.session.timeout.ms": "1000",
@@ -75,6 +73,7 @@ class Topic:
         assert [each.error for each in committed.topic_partitions] == [None] * self.count
 
 
+@pytest.mark.job("main-paths")
 def test_members_come_and_go_and_a_topic_grows(cluster: LocalCluster) -> None:
     topic = Topic(cluster, 4)
     topic.produce(range(100))

@@ -16,8 +16,6 @@ from harness.waiting import WAIT_S
 from kafka import KafkaProducer
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 END_TXN: Final = 26
 
 

@@ -39,7 +39,7 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
 from klamm.tables import scan
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(900)]  # Maven may have to bring the jars
+pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(900)]  # Maven may have to bring the jars
 
 SEED: Final = int(os.environ.get("KLAMM_DEBEZIUM_SEED", "1"))
 MICROSECOND: Final = timedelta(microseconds=1)

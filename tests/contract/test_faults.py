@@ -17,7 +17,7 @@ from klamm.deploy.local import LocalCluster
 
 ROUNDS = int(os.environ.get("KLAMM_CONTRACT_ROUNDS", "1"))
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(120 + 60 * ROUNDS)]
+pytestmark = pytest.mark.timeout(120 + 60 * ROUNDS)
 
 
 def coordinator_of(cluster: LocalCluster, group: str) -> int:

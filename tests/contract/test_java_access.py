@@ -9,9 +9,8 @@ from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 SETTINGS = {

@@ -16,7 +16,7 @@ from klamm.schemas import avro
 pytestmark = [
     pytest.mark.skipif("KLAMM_AVRO_PAIRS" not in os.environ, reason="runs only with KLAMM_AVRO_PAIRS"),
     pytest.mark.timeout(1800),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from klamm.transport.tls.certificates import Certificates, TlsFiles
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.job("java")
 
 
 @pytest.mark.skipif(shutil.which("keytool") is None, reason="needs Java's keytool")

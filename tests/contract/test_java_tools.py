@@ -20,9 +20,8 @@ from klamm.client.structs import ConfigResource, ConfigResourceType, NewTopic
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 KEYED = ("--reader-property", "parse.key=true", "--reader-property", "key.separator=:")

@@ -14,9 +14,8 @@ from klamm.controller import format as format_command
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 

@@ -6,13 +6,10 @@ import json
 import subprocess
 import sys
 
-import pytest
 from contract.kafka_clients import create_topic
 from harness.metadata_everywhere import wait_until_known_everywhere
 from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
-
-pytestmark = pytest.mark.integration
 
 
 def run(module: str, servers: str, *arguments: str, given: str | None = None, code: int = 0) -> str:
@@ -33,7 +30,6 @@ def admin(servers: str, *arguments: str) -> object:
     return json.loads(run("admin", servers, "--format", "json", *arguments))
 
 
-@pytest.mark.full
 def test_topics(three_servers: str, plain_cluster: LocalCluster, name: str) -> None:
     admin(three_servers, "topics", "create", "-t", name, "--num-partitions", "2", "--replication-factor", "1")
     wait_until_known_everywhere(plain_cluster)

@@ -10,8 +10,6 @@ from harness.record_batches import YESTERDAY_MS
 from harness.waiting import wait_for
 from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 
-pytestmark = pytest.mark.integration
-
 
 def produce(servers: str, topic: str, count: int, *, first: int = 0, partition: int | None = None) -> None:
     producer = KafkaProducer(bootstrap_servers=servers)
@@ -25,6 +23,7 @@ def values(records: list) -> list[int]:
     return [int(record.value) for record in records]
 
 
+@pytest.mark.job("main-paths")
 def test_one_topic_with_a_group_and_a_deserializer(servers: str, name: str) -> None:
     produce(servers, name, 20)
     consumer = KafkaConsumer(

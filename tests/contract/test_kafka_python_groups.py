@@ -13,8 +13,6 @@ from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 
-pytestmark = pytest.mark.integration
-
 
 class Members:
     """Consumers of one group, closed at the end."""

@@ -10,8 +10,6 @@ from harness.record_batches import YESTERDAY_MS
 from harness.waiting import WAIT_S
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
-pytestmark = pytest.mark.integration
-
 
 def read_from_start(servers: str, topic: str, count: int, **options: object) -> list[object]:
     consumer = KafkaConsumer(topic, bootstrap_servers=servers, auto_offset_reset="earliest", **options)
@@ -21,6 +19,7 @@ def read_from_start(servers: str, topic: str, count: int, **options: object) -> 
         consumer.close()
 
 
+@pytest.mark.job("main-paths")
 def test_json_to_a_topic_that_comes_to_be_on_first_use(servers: str, name: str) -> None:
     producer = KafkaProducer(bootstrap_servers=servers, value_serializer=lambda v: json.dumps(v).encode())
     futures = [producer.send(name, {"number": number}) for number in range(100)]

@@ -15,9 +15,8 @@ from klamm.proto.delays import BINDING
 from klamm.proto.offset_gaps import OFFSET_GAPS
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 PROGRAM = SERVER.with_name("SettingNames.java")

@@ -29,9 +29,8 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 WORD_COUNT = STREAMS / "WordCount.java"

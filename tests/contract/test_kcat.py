@@ -11,7 +11,6 @@ from contract.kafka_clients import create_topic
 from harness.waiting import WAIT_S
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed (Debian: apt-get install kcat)"),
 ]
 
@@ -71,6 +70,7 @@ def test_formats_headers_and_offsets(servers: str, name: str) -> None:
     assert kcat(servers, "-Q", "-t", f"{name}:1:{stamp}").startswith(f"{name} [1] offset ")
 
 
+@pytest.mark.job("main-paths")
 def test_group_resumes_where_it_stopped(servers: str, name: str) -> None:
     kcat(servers, "-P", "-t", name, given="1\n2\n3\n")
     options = ("-X", "auto.offset.reset=earliest", "-G", name, name)

@@ -11,8 +11,6 @@ from harness.waiting import PROMPT_S, wait_for
 from klamm.client import Admin, NewTopic, NonEmptyGroupError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_a_group_of_librdkafka_is_described_with_its_lag_and_reset_once_it_is_empty(

@@ -38,7 +38,8 @@ from klamm.proto.controller_pb2_grpc import ControllerStub
 from klamm.transport.channels import observer_channel
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("security")
+
 
 USER, PASSWORD = "ann", "s,e=c r\u00e9t"
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -254,7 +255,7 @@ def test_kcat(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     assert read.stdout == b"1\n"
 
 
-@pytest.mark.full
+@pytest.mark.job("java")
 def test_kafkas_tools_add_a_user_who_can_log_in_at_once(broker: SecureBroker, name: str, tmp_path: Path) -> None:
     try:
         tools = KafkaTools()

@@ -25,7 +25,8 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlFilter
 from klamm.proto.records.codec import build_batch, new_builder
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("recovery")
+
 
 Migrate = Callable[..., "subprocess.CompletedProcess[str]"]
 OPEN = {
@@ -46,7 +47,7 @@ def primary() -> Iterator[LocalCluster]:
         yield cluster
 
 
-@pytest.fixture(scope="module", params=["klamm", pytest.param("kafka", marks=pytest.mark.full)])
+@pytest.fixture(scope="module", params=["klamm", pytest.param("kafka", marks=pytest.mark.job("java"))])
 def source(request: pytest.FixtureRequest) -> Iterator[KafkaSide]:
     if request.param == "klamm":
         yield KafkaSide(request.getfixturevalue("primary").kafka_bootstrap_servers)
@@ -141,7 +142,6 @@ def test_records_keep_their_offsets_and_a_group_goes_on_at_its_next_one(
 @pytest.mark.parametrize(
     "kind", ["record", "key", "end", "start", "setting", "behind", "ahead", "acl", "new-acl", "topic"]
 )
-@pytest.mark.full(keep=2)
 def test_verify_finds_a_planted_difference(source: KafkaSide, admin: Admin, run: Migrate, name: str, kind: str) -> None:
     partition = TopicPartition(name, 0)
     source.create(name, settings={"cleanup.policy": "compact" if kind == "key" else "delete"})
@@ -191,7 +191,6 @@ def test_verify_finds_a_planted_difference(source: KafkaSide, admin: Admin, run:
         run("promote", "--keep-changes")
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_promote_waits_for_a_group_that_has_never_committed(
     source: KafkaSide, admin: Admin, run: Migrate, name: str, protocol: str
@@ -209,7 +208,6 @@ def test_promote_waits_for_a_group_that_has_never_committed(
     assert [each.offset for each in admin.list_consumer_group_offsets(name).values()] == [3]
 
 
-@pytest.mark.full
 def test_a_deleted_group_is_followed(source: KafkaSide, admin: Admin, run: Migrate, name: str) -> None:
     source.create(name)
     source.commit(name, name, 0)
@@ -220,7 +218,6 @@ def test_a_deleted_group_is_followed(source: KafkaSide, admin: Admin, run: Migra
     assert not admin.list_consumer_group_offsets(name)
 
 
-@pytest.mark.full
 def test_a_setting_that_is_left_out_for_its_unknown_author_is_only_a_warning(
     source: KafkaSide, admin: Admin, run: Migrate, name: str
 ) -> None:
@@ -233,7 +230,6 @@ def test_a_setting_that_is_left_out_for_its_unknown_author_is_only_a_warning(
     run("promote")
 
 
-@pytest.mark.full
 def test_a_missed_tombstone_stops_only_its_topic_until_it_is_copied_again(
     source: KafkaSide, target: LocalCluster, run: Migrate, name: str
 ) -> None:
@@ -259,7 +255,6 @@ def test_a_missed_tombstone_stops_only_its_topic_until_it_is_copied_again(
     assert {each[2] for each in KafkaSide(target.kafka_bootstrap_servers).read(name)} == {b"stays", b"filler"}
 
 
-@pytest.mark.full
 def test_mistakes_of_the_source_are_not_followed(source: KafkaSide, admin: Admin, run: Migrate, name: str) -> None:
     deleted, recreated, overtaken, taken = topics = [f"{name}-{each}" for each in "abcd"]
     admin.create_topics([NewTopic(taken)])
@@ -285,7 +280,6 @@ def test_mistakes_of_the_source_are_not_followed(source: KafkaSide, admin: Admin
     assert (starts, ends) == ([0, 0, 15, 0], [10, 10, 20, 0])
 
 
-@pytest.mark.full
 def test_a_standby_follows_and_takes_over_with_its_queues(
     primary: LocalCluster, target: LocalCluster, admin: Admin, name: str, tmp_path: Path
 ) -> None:
@@ -323,7 +317,6 @@ def test_a_standby_follows_and_takes_over_with_its_queues(
     wait_for(lambda: KafkaSide(target.kafka_bootstrap_servers).read(name)[-1][3] == b"soon")
 
 
-@pytest.mark.full
 def test_the_three_commands_at_the_top_of_the_page(
     source: KafkaSide, target: LocalCluster, name: str, tmp_path: Path
 ) -> None:

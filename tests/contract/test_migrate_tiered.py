@@ -20,7 +20,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.kafka_client.client_settings import ClientSettings
 from klamm.migration.source import Source
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
 
 QUICK = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "200"}
 SEGMENTS = {"segment.bytes": "1048576", "retention.ms": "-1"}

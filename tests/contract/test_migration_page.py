@@ -20,7 +20,7 @@ from klamm.client import Admin, Consumer
 from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
 
 RIGHTS = (
     "--operation Read --operation DescribeConfigs --topic *",

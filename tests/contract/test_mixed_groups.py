@@ -25,8 +25,6 @@ from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAs
 from klamm.client import Admin, Consumer, ConsumerRebalanceListener, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 PARTITIONS = 6
 THEIR_ASSIGNORS = {
     "range": RangePartitionAssignor,

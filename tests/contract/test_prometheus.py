@@ -29,7 +29,10 @@ from klamm.deploy.machine.polling import poll
 
 PROMETHEUS = shutil.which("prometheus")
 MONITORING = Path(__file__).parents[2] / "deploy" / "samples"
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(PROMETHEUS is None, reason="Prometheus is not installed")]
+pytestmark = [
+    pytest.mark.job("operations"),
+    pytest.mark.skipif(PROMETHEUS is None, reason="Prometheus is not installed"),
+]
 
 STRIMZI = """
 kafka_server_brokertopicmetrics_messagesin_total{topic!=""} kafka_server_brokertopicmetrics_bytesin_total{topic!=""}
@@ -172,7 +175,6 @@ def test_every_panel_of_our_dashboard_has_data(prometheus: Prometheus) -> None:
     assert prometheus.lacks(queries) == []
 
 
-@pytest.mark.full
 def test_the_query_for_an_autoscaler_finds_the_jobs_of_a_queue_without_workers(prometheus: Prometheus) -> None:
     [trigger] = yaml.safe_load(sample("queues-keda"))["triggers"]
     assert prometheus.lacks([f"{trigger['metadata']['query']} > 0"]) == []
@@ -189,7 +191,6 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
     wait_for(are_silent)
 
 
-@pytest.mark.full(keep=2)
 @pytest.mark.parametrize(
     ("series", "values", "alert"),
     [

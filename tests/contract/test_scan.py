@@ -28,7 +28,8 @@ from klamm.client import errors
 from klamm.deploy.local import LocalCluster
 from klamm.tables import InvalidRecordError, scan, write
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("tables")
+
 
 FORMATS: Any = ("avro", "json", "protobuf")
 ORDERS = [{"id": number} | ({"note": f"n{number}"} if number % 3 == 2 else {}) for number in range(12)]
@@ -118,6 +119,7 @@ def check_deleted_records(servers: str, topic: str, scanned: Callable[..., Any])
     assert rows(scanned(topic)) == ROWS[1:]
 
 
+@pytest.mark.job("main-paths")
 def test_all_formats_and_versions_are_read(local: LocalCluster, scanned: Callable[..., Any]) -> None:
     for form in FORMATS:
         assert rows(scanned(form)) == ROWS
@@ -130,7 +132,6 @@ def test_all_formats_and_versions_are_read(local: LocalCluster, scanned: Callabl
     check_deleted_records(local.kafka_bootstrap_servers, "json", scanned)
 
 
-@pytest.mark.full
 def test_three_engines_read_a_scan_many_times_and_see_its_errors(scanned: Callable[..., Any]) -> None:
     import duckdb
     import pandas as pd
@@ -149,7 +150,6 @@ def test_three_engines_read_a_scan_many_times_and_see_its_errors(scanned: Callab
             read(bad)
 
 
-@pytest.mark.full
 def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_path: Path) -> None:
     names = {"KLAMM_BOOTSTRAP_SERVERS": local.bootstrap_servers, "KLAMM_REGISTRY_URL": local.registry_urls[0]}
 
@@ -166,7 +166,7 @@ def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_pat
     assert [(line["a"], line["_value"]) for line in lines] == [("2", ""), ("", "junk")]
 
 
-@pytest.mark.full
+@pytest.mark.job("java")
 @pytest.mark.timeout(600)
 def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any, tmp_path: Path) -> None:
     from klamm.tables import sink

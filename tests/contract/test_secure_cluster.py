@@ -30,7 +30,7 @@ from klamm.proto.errors import SaslAuthenticationFailedError
 from klamm.proto.errors import TopicAuthorizationFailedError as KlammTopicAuthorizationFailedError
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("security")
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_aiokafka(secure_cluster: LocalCluster, allowed: str) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.full
+@pytest.mark.job("java")
 def test_java(secure_cluster: LocalCluster, allowed: str) -> None:
     try:
         tools = KafkaTools()

@@ -13,7 +13,7 @@ from klamm.client.admin import Admin
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import GroupIdNotFoundError
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("queues")
 
 
 def queue(servers: str, name: str, count: int, settings: dict[str, str] | None = None) -> None:
@@ -78,6 +78,7 @@ def test_a_group_can_keep_a_worker_from_taking_a_whole_batch(three_servers: str,
         assert [decide(*each) for each in taken] == [[0, 1, 2], [3, 4, 5]]
 
 
+@pytest.mark.job("main-paths")
 def test_a_released_record_pauses_while_others_go_on(three_servers: str, name: str) -> None:
     queue(three_servers, name, 1, {"share.retry.backoff.ms": "20"})
     with worker(three_servers, name) as consumer:

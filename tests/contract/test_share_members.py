@@ -13,7 +13,7 @@ from klamm.client import Admin, Producer
 from klamm.proto.errors import NonEmptyGroupError
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("queues")
 
 
 @pytest.fixture

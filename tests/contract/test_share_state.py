@@ -10,7 +10,7 @@ from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.client import Admin, GroupIdNotFoundError, NewTopic, ShareConsumer, ShareOffsets
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("queues")
 
 
 def test_the_state_follows_a_killed_coordinator(plain_cluster: LocalCluster, three_servers: str, name: str) -> None:

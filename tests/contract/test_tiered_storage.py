@@ -47,8 +47,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import parse_header
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]  # Maven may have to bring the jars first
-full: Final = pytest.mark.full
+pytestmark = [pytest.mark.job("recovery"), pytest.mark.timeout(600)]  # Maven may have to bring the jars first
 
 QUICK: Final = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "200"}
 ENABLE, COPY_DISABLE, DELETE = "remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable"
@@ -57,7 +56,7 @@ ALL: Final = list(range(350))
 System = LocalCluster | ApacheKafka
 
 
-@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=full), pytest.param("apache", marks=full)])
+@pytest.fixture(scope="module", params=[1, 3, pytest.param("apache", marks=pytest.mark.job("java"))])
 def system(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[System]:
     if request.param != "apache":
         with LocalCluster(request.param, 1, settings=QUICK | NEVER_FENCED_ALIVE, bucket=True) as cluster:
@@ -196,11 +195,11 @@ def test_fetches_keep_their_limits(history: Topic) -> None:
     assert history.fetch(351).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
+@pytest.mark.job("main-paths")
 def test_consumers_read_both_tiers(history: Topic) -> None:
     assert history.read(len(ALL)) == [ALL]
 
 
-@full
 def test_groups_begin_in_the_bucket(history: Topic, name: str) -> None:
     for protocol in ("classic", "consumer"):
         group = {"group.id": f"{name}-{protocol}", "group.protocol": protocol, "auto.offset.reset": "earliest"}
@@ -212,7 +211,6 @@ def test_groups_begin_in_the_bucket(history: Topic, name: str) -> None:
         assert [each.value for each in read(other, len(ALL))] == list(map(value_of, ALL))
 
 
-@full
 def test_a_share_group_begins_in_the_bucket(local: LocalCluster, history: Topic) -> None:
     """Kafka 4.4.0 is no reference here, because its share groups sometimes stall."""
     configure_group(history.servers, history.name, {"share.auto.offset.reset": "earliest"})
@@ -220,7 +218,6 @@ def test_a_share_group_begins_in_the_bucket(local: LocalCluster, history: Topic)
         assert sorted(accept(member, len(ALL))) == ALL
 
 
-@full
 def test_aborted_records_stay_hidden(topic: Topic) -> None:
     topic.create()
     producers = [Producer({"bootstrap.servers": topic.servers, "transactional.id": topic.name + it}) for it in "ab"]
@@ -243,7 +240,6 @@ def test_aborted_records_stay_hidden(topic: Topic) -> None:
     assert topic.read(372, settings={"isolation.level": "read_uncommitted"})[0].count(-1) == 12
 
 
-@full
 def test_added_partitions_are_tiered_and_one_consumer_reads_them_all(topic: Topic) -> None:
     topic.create({**TIERED, "local.retention.ms": "100"})
     admin = AdminClient({"bootstrap.servers": topic.servers})
@@ -255,7 +251,6 @@ def test_added_partitions_are_tiered_and_one_consumer_reads_them_all(topic: Topi
     assert topic.read(200, 20) == [ALL[:10]] * 20
 
 
-@full
 def test_a_record_of_two_megabytes(topic: Topic) -> None:
     topic.create({**TIERED, "max.message.bytes": "3000000", "segment.bytes": "3000000"})
     for number in range(3):
@@ -263,7 +258,6 @@ def test_a_record_of_two_megabytes(topic: Topic) -> None:
     assert topic.await_offset(EARLIEST_LOCAL, 2).read(3) == [[0, 1, 2]]
 
 
-@full
 def test_kafkas_tools(history: Topic) -> None:
     try:
         tools = KafkaTools()
@@ -286,7 +280,6 @@ def test_grpc_reads_both_tiers(local: LocalCluster, history: Topic) -> None:
             assert [each.value for each in client.read_all(history.name)] == list(map(value_of, ALL))
 
 
-@full
 def test_klamms_commands_read_both_tiers(local: LocalCluster, history: Topic, tmp_path: Path) -> None:
     def klamm(*words: str) -> str:
         done = run_klamm(*words, "--bootstrap-servers", local.bootstrap_servers, is_known=True)
@@ -304,7 +297,6 @@ def test_klamms_commands_read_both_tiers(local: LocalCluster, history: Topic, tm
 # --- changes -------------------------------------------------------------------------------------------------------
 
 
-@full
 def test_delete_records_within_the_bucket_and_past_it(topic: Topic) -> None:
     with_history(topic)
     assert topic.delete_before(157) == 157 and topic.offsets(*EDGES, 0) == [157, 300, 299, 300, 350, 157]
@@ -315,7 +307,6 @@ def test_delete_records_within_the_bucket_and_past_it(topic: Topic) -> None:
     assert topic.produce(bytes(record_batch(timestamps=YESTERDAY_MS))).log_start_offset == 322
 
 
-@full
 def test_retention_deletes_from_the_bucket_by_size_and_by_time(topic: Topic) -> None:
     with_history(topic).change({"retention.bytes": "2000000"})
     assert topic.await_offset(EARLIEST, 100).read(250) == [ALL[100:]]
@@ -323,14 +314,12 @@ def test_retention_deletes_from_the_bucket_by_size_and_by_time(topic: Topic) -> 
     assert topic.await_offset(EARLIEST, 350).offsets(EARLIEST_LOCAL, LATEST, 0) == [350, 350, -1]
 
 
-@full
 def test_a_quiet_partition_leaves_the_disk(system: System, topic: Topic) -> None:
     topic.create({ENABLE: "true", "local.retention.ms": "100"}).write(10).await_offset(EARLIEST_LOCAL, 10)
     assert topic.offsets(EARLIEST, LATEST_TIERED, time_of(4)) == [0, 9, 4] and topic.read(10) == [ALL[:10]]
     assert isinstance(system, ApacheKafka) or topic.offsets(EARLIEST_PENDING) == [10]
 
 
-@full
 def test_turning_it_on_off_and_on_again(topic: Topic) -> None:
     topic.create({"local.retention.bytes": "1"}).write(250).change({ENABLE: "true"})
     assert topic.await_offset(EARLIEST_LOCAL, 200).read(250) == [ALL[:250]]
@@ -340,7 +329,6 @@ def test_turning_it_on_off_and_on_again(topic: Topic) -> None:
     assert topic.await_offset(EARLIEST_LOCAL, 300).read(150) == [ALL[200:]]
 
 
-@full
 @pytest.mark.parametrize("pause", [{COPY_DISABLE: "true"}, {"remote.copy.lag.ms": "172800000"}], ids=["off", "lag"])
 def test_while_copying_pauses_the_history_stays(system: System, topic: Topic, pause: dict[str, str]) -> None:
     with_history(topic).change({**pause, "local.retention.bytes": "-2"})
@@ -351,7 +339,6 @@ def test_while_copying_pauses_the_history_stays(system: System, topic: Topic, pa
     topic.await_offset(LATEST_TIERED, 499)
 
 
-@full
 def test_a_topic_that_is_created_again_has_no_history(topic: Topic) -> None:
     admin = AdminClient({"bootstrap.servers": with_history(topic).servers})
     admin.delete_topics([topic.name])[topic.name].result(WAIT_S)
@@ -361,7 +348,6 @@ def test_a_topic_that_is_created_again_has_no_history(topic: Topic) -> None:
     assert topic.write(200).await_offset(EARLIEST_LOCAL, 100).read(205) == [[-1] * BATCH + ALL[5:205]]
 
 
-@full
 def test_new_leaders_serve_the_history_with_its_epochs(local: LocalCluster, topic: Topic) -> None:
     topic.create()
     epochs = []
@@ -380,7 +366,6 @@ def test_new_leaders_serve_the_history_with_its_epochs(local: LocalCluster, topi
     assert topic.read(550) == [list(range(550))]
 
 
-@full
 def test_a_bucket_that_takes_700_ms_a_call_serves_all_readers(tmp_path: Path, name: str) -> None:
     """Kafka gives up on each such read after 500 ms, and never delivers a record."""
     with running("garage", tmp_path) as server, slow_proxy(server.port) as proxy:

@@ -15,8 +15,6 @@ from kafka.errors import ProducerFencedError
 from klamm.client import Admin
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 TIMEOUT_MS = 2_000
 """Long enough for the first record on a busy machine."""
 

@@ -17,9 +17,8 @@ from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.timeout(600),
-    pytest.mark.full,
+    pytest.mark.job("java"),
 ]  # Maven may have to bring the jars first
 
 RECORDS = 15_000

@@ -51,7 +51,8 @@ from klamm.schemas.sources import SourceOptions, read_source
 from klamm.testing import Kit
 from pydantic import create_model
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("schemas")
+
 
 ORDER = order_of(ModelOrder)
 ID_PLACES = [{"schema.id.serializer": place} for place in (prefix_schema_id_serializer, header_schema_id_serializer)]
@@ -99,6 +100,7 @@ def test_json_schema_goes_to_and_from_confluent(klamm: Kit, confluent: SchemaReg
     assert json.loads(read_source(f"{kind.__module__}:{kind.__name__}", SourceOptions()).text) == json.loads(text)
 
 
+@pytest.mark.job("main-paths")
 def test_avro_goes_to_and_from_confluent(klamm: Kit, confluent: SchemaRegistryClient) -> None:
     for kind in ORDER_TYPES:
         typed = {"value_type": kind, "registry": Registry()}
@@ -259,7 +261,6 @@ def test_the_guide_runs_without_confluent_kafka_and_the_packages_of_the_server(k
     assert klamm.topic("messages").records()[0].decoded == {"key": "oil"}
 
 
-@pytest.mark.full
 @pytest.mark.klamm(secure=True, brokers=1)
 def test_a_registry_with_tls_and_a_login(klamm: Kit, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     login = klamm.client_settings("klamm", "admin")

@@ -13,7 +13,8 @@ from klamm.client import NewTopic
 from klamm.client.admin import Admin
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.job("security")
+
 
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -23,7 +23,7 @@ from harness.waiting import wait_for
 from klamm.client import Admin
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
+pytestmark = pytest.mark.job("site")
 
 SERVERS = ("console", "registry")
 WITH_ACLS = (

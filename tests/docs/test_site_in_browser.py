@@ -44,7 +44,7 @@ DIAGRAMS_ARE_DRAWN = """() => [...document.querySelectorAll(".mermaid")]
     .filter(each => each.shadowRoot?.querySelector("svg:not([aria-roledescription=error])")).length"""
 
 pytestmark = [
-    pytest.mark.full,
+    pytest.mark.job("site"),
     pytest.mark.timeout(900),
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
 ]

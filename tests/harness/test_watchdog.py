@@ -34,7 +34,7 @@ def pytest_configure(config):
     ("test", "options"),
     [
         pytest.param(HANGS, (), id="with the GIL"),
-        pytest.param(WAITS, IN_A_WORKER, id="in a worker", marks=pytest.mark.slow),
+        pytest.param(WAITS, IN_A_WORKER, id="in a worker"),
     ],
 )
 def test_the_run_ends_and_names_the_test(test: str, options: tuple[str, ...], tmp_path: Path) -> None:

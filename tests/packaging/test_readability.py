@@ -54,7 +54,6 @@ def test_the_form_of_fields(docstring: str, is_valid: bool) -> None:
     assert (docstring_problem(docstring) is None) == is_valid
 
 
-@pytest.mark.slow
 def test_the_product_follows_the_rules() -> None:
     paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if "_pb2" not in path.name]
     problems = [

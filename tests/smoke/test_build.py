@@ -11,8 +11,6 @@ import pytest
 from builds.check_install import check
 from klamm.proto.build_info import BUILD, VERSION_LINE
 
-pytestmark = pytest.mark.integration
-
 
 def test_the_tests_the_command_and_all_nodes_run_the_expected_build() -> None:
     assert os.environ.get("EXPECTED_BUILD", BUILD) == BUILD

@@ -20,8 +20,6 @@ from klamm.client import (
 )
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 VALUES = [b"%d" % number for number in range(100)]
 
 

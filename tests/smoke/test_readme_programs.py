@@ -10,8 +10,6 @@ from docs.readme import page
 from harness.waiting import WAIT_S
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 def output_of(program: str) -> list[str]:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_S)

@@ -47,7 +47,6 @@ def test_an_earlier_commit_has_its_own_klamm_and_our_dependencies(tmp_path: Path
         python_of("no-such-commit", PURE, tmp_path)
 
 
-@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 def test_a_cluster_in_another_process_can_be_controlled_and_measured() -> None:
     with closing(Side(KLAMM, Path(sys.executable)).start_cluster(1)) as work:

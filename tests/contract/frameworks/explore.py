@@ -22,7 +22,7 @@ import pytest
 from contract.kafka_tools import COPY, compiled
 from klamm.testing import Kit, WaitTimeoutError
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800), pytest.mark.klamm_allow_warnings]
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.klamm_allow_warnings]
 
 SERVICES: Final = Path(__file__).parent / "services"
 PACKAGES: Final = {

@@ -13,7 +13,7 @@ import pytest
 from docs.readme.terminal import Terminal
 from harness.samples import sample
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(4_200)]
+pytestmark = pytest.mark.timeout(4_200)
 
 WHERE_THE_HANDLER_IS = "from klamm.broker.kafka.handlers import produce; print(produce.__file__)"
 FAILOVER = """

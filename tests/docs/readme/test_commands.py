@@ -15,7 +15,7 @@ from harness.samples import sample
 from harness.waiting import WAIT_S
 
 # The time-out allows for downloads.
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.full]
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.mark.rules("3")

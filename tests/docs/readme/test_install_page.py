@@ -13,7 +13,7 @@ from docs.readme import page
 from docs.readme.terminal import SYSTEM_PYTHON, Terminal
 from harness.samples import sample
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.full]
+pytestmark = pytest.mark.timeout(600)
 
 UV = Path(sys.executable).with_name("uv")
 RELEASED = "klamm 0.1.0 (pure Python)\n"

@@ -32,8 +32,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, ProduceRequest
 from klamm.proto.errors import CorruptRecordError, ErrorCode
 
-pytestmark = pytest.mark.integration
-
 PATIENT_MS = 600_000
 """What the calls of a test are given where they must not need it: `CALL_SECONDS` is their deadline."""
 _numbers = count()

@@ -21,8 +21,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.command_pb2 import AddControllerCommand, Command, RemoveControllerCommand
 from klamm.proto.errors import ErrorCode
 
-pytestmark = pytest.mark.integration
-
 
 class Growing:
     """A quorum that begins with controller 0; 1 and 2 have an address, and join later. Their files name the quorum in
@@ -104,6 +102,7 @@ async def under_load(broker: PartitionlessBroker, work: Callable[[], Coroutine[N
     return created
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.rules("31")
 def test_a_quorum_grows_is_repaired_and_shrinks_under_load(tmp_path: Path) -> None:
     async def main(growing: Growing, first: ControllerProcesses) -> None:

@@ -10,8 +10,6 @@ from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 TOPIC = "events"
 
 
@@ -55,6 +53,7 @@ def test_a_node_in_maintenance_does_not_have_the_active_controller(cluster: Loca
         admin.set_broker_maintenance(broker, False)
 
 
+@pytest.mark.job("main-paths")
 def test_the_node_that_leads_everything_is_killed_and_comes_back(cluster: LocalCluster) -> None:
     first = _produce(cluster, b"before")
     leader = cluster.wait_until(lambda: cluster.leader_of(TOPIC), what="a leader")

@@ -11,8 +11,6 @@ from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import InvalidRecordError
 
-pytestmark = pytest.mark.integration
-
 TOPIC = "prices"
 CONFIGS = {
     "cleanup.policy": "compact",

@@ -18,8 +18,6 @@ from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.transport import channels
 
-pytestmark = pytest.mark.integration
-
 NewChannel = Callable[[str], grpc.aio.Channel]
 NewServer = Callable[[], grpc.aio.Server]
 
@@ -98,7 +96,6 @@ def test_pings_end_a_silent_connection_but_not_a_slow_one() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.full
 def test_large_records_cross_a_link_of_one_megabit(request: pytest.FixtureRequest) -> None:
     if ran_in_own_network(request):
         return
@@ -126,7 +123,7 @@ async def count_failures(channel: grpc.aio.Channel, attempts: int) -> int:
     ("hosts_while_down", "calls_while_down"),
     [
         pytest.param("127.0.1.1 pod", 10, id="name-stays"),
-        pytest.param("", 190, id="name-is-gone", marks=pytest.mark.full),
+        pytest.param("", 190, id="name-is-gone"),
     ],
 )
 def test_a_name_is_followed_to_its_new_address(

@@ -29,8 +29,6 @@ from klamm.proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResp
 from klamm.proto.errors import DuplicateBrokerRegistrationError, ErrorCode, InconsistentClusterIdError
 from klamm.proto.identifiers import BrokerId
 
-pytestmark = pytest.mark.integration
-
 
 @asynccontextmanager
 async def brokers(

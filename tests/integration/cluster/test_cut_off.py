@@ -17,8 +17,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStateError
 from klamm.proto.errors import KafkaError
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:

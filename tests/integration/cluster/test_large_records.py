@@ -8,7 +8,6 @@ from pathlib import Path
 from random import Random
 
 import confluent_kafka
-import pytest
 from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer
 from klamm.client.arguments import FOR_ANY_RECORD
@@ -16,8 +15,6 @@ from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
-
-pytestmark = pytest.mark.integration
 
 
 def test_a_record_that_is_larger_than_any_grpc_request(tmp_path: Path) -> None:

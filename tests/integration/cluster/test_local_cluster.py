@@ -15,8 +15,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStartError
 from klamm.deploy.machine.reaper import process_start_time
 
-pytestmark = pytest.mark.integration
-
 TOPIC = "events"
 
 

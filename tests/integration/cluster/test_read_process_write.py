@@ -18,8 +18,6 @@ from harness.waiting import WAIT_S
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 GROUP = "workers"
 STEPS = ("read", "written", "offsets sent", "committed")
 

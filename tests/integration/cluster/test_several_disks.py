@@ -15,8 +15,6 @@ from harness.samples import sample
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 
-pytestmark = pytest.mark.integration
-
 MOVED = TopicPartition("t", 0)
 
 

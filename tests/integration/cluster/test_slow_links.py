@@ -14,8 +14,6 @@ from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine import node_sockets
 
-pytestmark = pytest.mark.integration
-
 _SETUP_ROUND_TRIPS = 2
 """What TCP and TLS would take before the first byte of gRPC."""
 
@@ -91,7 +89,6 @@ def test_brokers_find_a_slow_controller_and_replicate(monkeypatch: pytest.Monkey
     run_on_slow_links(LocalCluster(brokers=2, controllers=1, spare=False), 0.4, write, monkeypatch)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("round_trip_s", "settings"), [(0.4, {}), (1.2, {"broker.session.timeout.ms": 10_000})])
 def test_a_cluster_with_slow_links_elects_replicates_and_commits(
     round_trip_s: float, settings: dict[str, int], monkeypatch: pytest.MonkeyPatch

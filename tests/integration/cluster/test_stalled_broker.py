@@ -8,15 +8,12 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import pytest
 from harness.fake_controllers import until
 from harness.waiting import PROMPT_S, wait_for
 from integration.controller_processes import ControllerProcesses
 from klamm.broker.config import BrokerConfig
 from klamm.broker.server import BrokerServer
 from klamm.transport.tls.authority import CertificateAuthority
-
-pytestmark = pytest.mark.integration
 
 WITHOUT_GRACE, SHORT_GRACE, LONG_GRACE = 1, 2, 3
 GRACES_MS = {WITHOUT_GRACE: 0, SHORT_GRACE: 2_000, LONG_GRACE: 600_000}

@@ -12,8 +12,6 @@ from harness.waiting import WAIT_S
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 STEPS = ("initialized", "begun", "first record sent", "all records sent", "committed")
 _numbers = count()
 
@@ -84,6 +82,7 @@ def commit(producer: Producer) -> None:
                 raise
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.rules("T1", "T3")
 def test_committed_records_are_read_and_aborted_ones_are_not(cluster: LocalCluster, topic: str) -> None:
     producer = new_producer(cluster, topic)
@@ -131,6 +130,7 @@ def test_the_next_producer_of_an_id_ends_what_the_one_before_began(cluster: Loca
     assert read(cluster, topic, "second") == of_both("second")
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.rules("T31")
 def test_offsets_are_committed_with_the_records(cluster: LocalCluster, topic: str) -> None:
     producer = new_producer(cluster, topic)

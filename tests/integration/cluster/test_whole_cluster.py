@@ -17,8 +17,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStartError
 from klamm.proto.errors import KafkaError
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:

@@ -26,8 +26,6 @@ from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, Top
 from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.integration
-
 HOST = "127.0.0.1"
 IDS = (1, 2, 3)
 LISTENERS = ("GRPC", "KAFKA", "NODES", "CONTROLLER", "HTTP")
@@ -219,7 +217,6 @@ def test_a_share_group_takes_jobs_from_all_workers(nodes: Nodes) -> None:
     assert sorted(done) == list(range(PARTITIONS))
 
 
-@pytest.mark.full
 def test_delayed_records_pass_through_workers(nodes: Nodes) -> None:
     with Admin(bootstrap_servers=nodes.servers) as admin, Producer(bootstrap_servers=nodes.servers) as producer:
         admin.ensure_queue("later", partitions=PARTITIONS)
@@ -234,7 +231,6 @@ def test_delayed_records_pass_through_workers(nodes: Nodes) -> None:
     assert {each.partition for each in arrived} == set(range(PARTITIONS))
 
 
-@pytest.mark.full
 def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Nodes) -> None:
     with Load(nodes, "ends"):
         worker = nodes.worker(1)
@@ -252,7 +248,6 @@ def test_a_broker_and_its_workers_end_together_and_no_record_is_lost(nodes: Node
         nodes.wait_until_ready()
 
 
-@pytest.mark.full
 def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
     def restart(workers: int) -> None:
         children = _children(nodes.processes[3])
@@ -279,7 +274,6 @@ def test_a_worker_can_be_given_up_and_added_again(nodes: Nodes) -> None:
         assert abs(held.count(3) - held.count(1003)) <= 1
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_a_restore_gives_partitions_to_all_workers(tmp_path: Path) -> None:
     url = (tmp_path / "bucket").as_uri()

@@ -25,8 +25,6 @@ from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ProducerFencedError
 
-pytestmark = pytest.mark.integration
-
 HOSTILE = b'<script>alert(1)</script> "quoted" & more'
 Test = Callable[[httpx.AsyncClient], Awaitable[None]]
 
@@ -92,6 +90,7 @@ async def post(client: httpx.AsyncClient, page: str, address: str, **fields: str
     return str(notice)
 
 
+@pytest.mark.job("main-paths")
 def test_every_page_answers(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         pages = ("/", "/topics", "/topics/orders", "/topics/orders/messages", "/groups", "/groups/billing", "/brokers")

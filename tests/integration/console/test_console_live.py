@@ -22,8 +22,6 @@ from klamm.console.watch.view import ClusterView
 from klamm.console.watch.watcher import Moment, Watcher
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 
-pytestmark = pytest.mark.integration
-
 T = TypeVar("T")
 
 

@@ -22,8 +22,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings, path_of
 from klamm.schemas.wire_format import frame
 
-pytestmark = pytest.mark.integration
-
 ITEM = {"name": "item", "type": "string"}
 COUNT = {"name": "count", "type": "int"}
 

@@ -16,8 +16,6 @@ from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S, wait_for
 from klamm.client import Consumer, Producer
 
-pytestmark = pytest.mark.integration
-
 
 class Shell:
     """Runs klamm in a folder of its own, with ports of its own."""
@@ -63,6 +61,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     assert all(node["pid"] is None for node in status.get("nodes", []))
 
 
+@pytest.mark.job("main-paths")
 def test_up_status_down_up_clean(shell: Shell) -> None:
     first = shell.up()
     for name in ("controller-1", "controller-3", "broker-1", "broker-3", str(shell.broker_port), "running, leader"):
@@ -94,7 +93,6 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
     assert not (shell.folder / ".klamm").exists()
 
 
-@pytest.mark.full
 def test_up_starts_nodes_that_are_down_and_names_those_that_are_paused_or_cut_off(shell: Shell) -> None:
     shell.up()
     assert "klamm broker start 2" in shell.run("broker", "kill", "2")
@@ -116,7 +114,6 @@ def test_up_starts_nodes_that_are_down_and_names_those_that_are_paused_or_cut_of
     assert "no node 'broker-7'" in shell.run("broker", "kill", "7", code=2)
 
 
-@pytest.mark.full
 def test_wiped_controller_is_readmitted(shell: Shell) -> None:
     shell.up("--brokers", "1")
     shell.run("controller", "kill", "3")
@@ -127,7 +124,6 @@ def test_wiped_controller_is_readmitted(shell: Shell) -> None:
     wait_for(lambda: "not healthy" not in shell.run("status", code=None))
 
 
-@pytest.mark.full
 def test_a_port_in_use_is_named_with_its_process(shell: Shell) -> None:
     small = ("--brokers", "2", "--controllers", "1")
     with socket.socket() as other:

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import json
 
-import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import sample
 from klamm.deploy.local import LocalCluster
-
-pytestmark = pytest.mark.integration
 
 
 def test_cluster_wide_defaults(plain_cluster: LocalCluster, fresh_topic: str) -> None:

@@ -11,8 +11,6 @@ from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_consumer_whose_terminal_is_closed_leaves_its_group(

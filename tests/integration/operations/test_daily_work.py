@@ -15,8 +15,6 @@ from klamm.client import Admin, ConfigResource, ConfigResourceType, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.proto.identifiers import TopicPartition
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:

@@ -15,7 +15,7 @@ from klamm.client import Admin, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.tables import scan, sink
 
-pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 
 def one_node() -> LocalCluster:

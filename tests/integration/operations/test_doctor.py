@@ -23,8 +23,6 @@ from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import MessageSizeTooLargeError
 
-pytestmark = pytest.mark.integration
-
 HOSTILE = "<b>old</b>\x1b[2J"
 EXPECTED = {
     ("single_replica", "setup"),

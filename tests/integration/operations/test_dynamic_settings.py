@@ -24,8 +24,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.transport.tls.authority import CertificateAuthority
 from typer.testing import CliRunner
 
-pytestmark = pytest.mark.integration
-
 HOST = "127.0.0.1"
 SESSION = "consumer.session.timeout.ms"
 

@@ -7,8 +7,6 @@ from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 def test_a_brokers_file_forbids_deleting_topics() -> None:
     with LocalCluster(1, 1, broker_config={"delete.topic.enable": False}) as cluster:

@@ -7,13 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 from harness.free_ports import free_range
 from harness.samples import SDK_SERVERS, run_python, run_shell, sample
 from klamm.client import Producer
 from klamm.testing import LocalCluster
-
-pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 def test_the_duplicate_is_found_and_the_fix_removes_it(tmp_path: Path) -> None:

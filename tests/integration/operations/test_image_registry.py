@@ -12,11 +12,8 @@ from pathlib import Path
 
 import httpx
 import psutil
-import pytest
 from harness.waiting import WAIT_S, wait_for
 from klamm.deploy.image import health
-
-pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 def free_ports(count: int) -> list[int]:

@@ -12,8 +12,6 @@ from harness.waiting import wait_for
 from klamm.deploy.image.tools.__main__ import run
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
@@ -73,6 +71,7 @@ def test_health_checks_pass_only_if_the_cluster_answers(shell: Shell, cluster: L
     assert "certificate verify failed" in shell("kafka-topics --list", code=1)
 
 
+@pytest.mark.job("main-paths")
 def test_topics_are_made_changed_and_deleted(shell: Shell) -> None:
     create = "kafka-topics --create -topic letters.a --partitions 2 --replication-factor 1 --config retention.ms=5000"
     assert shell(create) == "Created topic letters.a.\n"

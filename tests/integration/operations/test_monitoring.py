@@ -13,8 +13,6 @@ from klamm.client import Admin, Consumer, NewTopic, Producer
 from klamm.deploy.local import LocalCluster
 from prometheus_client.parser import text_string_to_metric_families
 
-pytestmark = pytest.mark.integration
-
 Labels = frozenset[tuple[str, str]]
 
 
@@ -58,6 +56,7 @@ class Scrape:
         }
 
 
+@pytest.mark.job("main-paths")
 def test_produced_and_consumed_records_are_counted(cluster: LocalCluster) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for number in range(300):

@@ -18,8 +18,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import OffsetOutOfRangeError
 from klamm.testing import Kit, wait_until
 
-pytestmark = pytest.mark.integration
-
 Run = Callable[..., str]
 
 
@@ -35,6 +33,7 @@ def run(plain_cluster: LocalCluster) -> Run:
     return run
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.usefixtures("clean_cluster")
 def test_the_recipes_of_the_page(run: Run) -> None:
     def run_line(line: str) -> str:

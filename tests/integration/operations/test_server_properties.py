@@ -6,15 +6,12 @@ import shlex
 import subprocess
 from pathlib import Path
 
-import pytest
 from confluent_kafka import Producer
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.samples import run_shell, sample
 from harness.server_properties import SERVER_PROPERTIES
 from harness.waiting import WAIT_S
-
-pytestmark = pytest.mark.integration
 
 
 def test_kafkas_own_file_starts_a_node(tmp_path: Path) -> None:

@@ -22,10 +22,8 @@ from harness.waiting import WAIT_S, wait_for
 from integration.operations.servers import Server, run_client
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.skipif(sys.platform != "linux", reason="needs further loopback addresses"),
     pytest.mark.timeout(600),
-    pytest.mark.full,
 ]
 
 HEALTHY = "The cluster is healthy."

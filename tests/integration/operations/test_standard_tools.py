@@ -17,8 +17,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 CENSUS = re.compile(r"census tasks=(\d+) blocks=(\d+) kinds=\S+:\d")
 
 

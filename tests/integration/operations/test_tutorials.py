@@ -16,8 +16,6 @@ from harness.klamm_command import KLAMM
 from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S, wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 
 class Reader:
     """A terminal in an empty folder. Only its ports differ from those of the pages."""

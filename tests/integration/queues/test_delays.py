@@ -29,8 +29,6 @@ from klamm.proto.errors import (
 )
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 def values(klamm: Kit) -> set[bytes | None]:
     return {record.value for record in klamm.topic("mails").records()}
@@ -114,7 +112,6 @@ def test_a_worker_cannot_delay_a_job_of_a_topic_without_a_ladder(klamm: Kit) -> 
             worker.flush()
 
 
-@pytest.mark.full
 @pytest.mark.klamm_allow_warnings("refused_records")
 def test_the_command_publish_and_a_serializer_of_the_registry_send_delayed_records(klamm: Kit, tmp_path: Path) -> None:
     due = datetime.now(UTC) + timedelta(hours=1)

@@ -14,8 +14,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, InvalidConfigurationError
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 def retention_days(admin: Admin, topic: str) -> float:
     [[entry]] = admin.describe_configs([ConfigResource("topic", topic, {"retention.ms": None})]).values()

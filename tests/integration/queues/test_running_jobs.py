@@ -16,8 +16,6 @@ from klamm.client import Admin, ConfigResource, Job, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 Stop = Callable[[LocalCluster, int], None]
 
 LOCK = "share.record.lock.duration.ms"
@@ -58,7 +56,6 @@ def next_job(queue: ShareConsumer) -> Job:
 
 
 @pytest.mark.rules("S11")
-@pytest.mark.full
 def test_a_job_that_holds_the_gil_keeps_its_lock_unless_it_has_timed_out(klamm: Kit) -> None:
     """The second job begins later, and outlasts a whole lock. So the first has outlasted one too."""
     prepare_queue(klamm, lock_ms=2_000)
@@ -72,7 +69,6 @@ def test_a_job_that_holds_the_gil_keeps_its_lock_unless_it_has_timed_out(klamm: 
 
 
 @pytest.mark.rules("S11")
-@pytest.mark.full
 def test_a_suspended_worker_loses_its_job_long_before_the_lock_would_end(klamm: Kit) -> None:
     prepare_queue(klamm, lock_ms=3_600_000)
     with worker_that_holds_the_gil() as program, ShareConsumer("mails", group_id="mails") as queue:
@@ -91,7 +87,6 @@ def test_moving_the_time_does_not_end_the_lock_of_a_connected_worker(klamm: Kit)
 
 
 @pytest.mark.rules("S10")
-@pytest.mark.full
 @pytest.mark.parametrize("stop", [LocalCluster.stop_node, LocalCluster.kill])
 def test_a_rolling_restart_of_three_brokers_runs_no_job_twice(stop: Stop) -> None:
     """Each broker is stopped in turn, and so are the leaders, the coordinator and the brokers with the streams."""

@@ -41,8 +41,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.records_pb2 import Subscription, TakeJobsRequest, TakeJobsResponse
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 def worker(**arguments: Any) -> ShareConsumer:
     """The fixture `klamm` has put the cluster's addresses into the environment."""
@@ -55,6 +53,7 @@ def next_job(queue: ShareConsumer) -> Job:
     return job
 
 
+@pytest.mark.job("main-paths")
 def test_each_way_to_end_a_job(klamm: Kit, caplog: pytest.LogCaptureFixture) -> None:
     mails = klamm.topic("mails")
     mails.seed(["before the group"])

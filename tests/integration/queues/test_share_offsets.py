@@ -20,8 +20,6 @@ from klamm.client import (
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import InvalidRequestError
 
-pytestmark = pytest.mark.integration
-
 
 def test_snapshots_are_set_read_and_deleted_and_leaders_give_the_lag(plain_cluster: LocalCluster) -> None:
     name = f"shared-{uuid4().hex[:8]}"

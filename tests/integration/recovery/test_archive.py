@@ -51,7 +51,6 @@ from klamm.proto.errors import (
 )
 from klamm.proto.offset_gaps import OFFSET_GAPS
 
-pytestmark = pytest.mark.integration
 RULE = AccessControlEntry(
     ResourceType.TOPIC, PatternType.LITERAL, "orders", "User:ann", "*", Operation.READ, Permission.ALLOW
 )
@@ -123,6 +122,7 @@ def content(servers: str) -> dict[int, list[tuple[Any, ...]]]:
     return found
 
 
+@pytest.mark.job("main-paths")
 def test_everything_comes_back_and_nothing_twice(source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert asyncio.run(back_up(tmp_path, bootstrap_servers=source)).records == 100
     manifest = Archive(tmp_path).read()

@@ -25,7 +25,6 @@ from klamm.proto.access_control import AccessControlEntry, Operation, PatternTyp
 from klamm.proto.copies import TOPIC_IDS
 from klamm.proto.offset_gaps import OFFSET_GAPS
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
 EVERYWHERE = ConfigResource(ConfigResourceType.BROKER, "")
 
 
@@ -176,7 +175,6 @@ def test_records_that_retention_deletes_again_are_named_and_can_be_kept(
     assert settings_of(admin, topic)["retention.ms"] == "-1"
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize(("kept_ms", "is_reported"), [("1", True), ("86400000", False)])
 def test_both_commands_report_tombstones_that_may_be_gone(
     kept_ms: str, is_reported: bool, servers: str, admin: Admin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -35,8 +35,6 @@ from klamm.controller.server import ControllerServer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.command_pb2 import Command
 
-pytestmark = pytest.mark.integration
-
 JOURNAL, VOTES, SNAPSHOT = Journal.FILE_NAME, VoteStore.FILE_NAME, SnapshotStore.FILE_NAME
 SNAPSHOT_ENTRIES = 20
 _numbers = count()
@@ -203,7 +201,6 @@ def test_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster
 
 
 @pytest.mark.rules("18")
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("tail", [b"\xff" * 20, b"\x10\0\0\0" + bytes(30) + b"\1" * 5_000])
 def test_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, victim: str, tail: bytes) -> None:
     path = cluster.layout.node(victim).data_folder / JOURNAL
@@ -218,7 +215,6 @@ def test_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, vic
 
 
 @pytest.mark.rules("25")
-@pytest.mark.full
 def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
     """Killed, it could not note how far it had synced; but a later sync's entry follows, so this one was durable."""
     path = cluster.layout.node(victim).data_folder / JOURNAL
@@ -241,7 +237,6 @@ def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victi
 
 
 @pytest.mark.rules("25")
-@pytest.mark.full
 def test_a_damaged_controller_is_readmitted_as_its_error_advises(
     cluster: LocalCluster, records: AckedRecords, victim: str
 ) -> None:
@@ -268,7 +263,6 @@ def test_a_damaged_controller_is_readmitted_as_its_error_advises(
 
 
 @pytest.mark.rules("25")
-@pytest.mark.full
 def test_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalCluster, records: AckedRecords) -> None:
     """Two of three damaged: no majority, so nothing is decided; with the files back, all is there."""
     active = cluster.wait_until(cluster.active_controller, what="an active controller")
@@ -292,7 +286,6 @@ def test_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalCluster, 
 
 
 @pytest.mark.rules("25")
-@pytest.mark.full
 @pytest.mark.parametrize("combined", [False, True])
 def test_the_only_controller_waits_for_a_human(tmp_path: Path, combined: bool) -> None:
     """With another exit code systemd would start it again and again, be it a process of its own or a combined node."""

@@ -26,8 +26,6 @@ from klamm.deploy.machine.node_process import node_command
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import HEADER_SIZE, batches
 
-pytestmark = pytest.mark.integration
-
 MEBIBYTE = 1 << 20
 BROKERS = (1, 2, 3)
 _numbers = count()
@@ -155,7 +153,6 @@ def _on_small_disk(spec: NodeSpec, *, new_quorum: bool) -> Sequence[str]:
 
 
 @pytest.mark.rules("27")
-@pytest.mark.full
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="needs leave to mount a tmpfs")
 def test_a_full_disk_stops_neither_the_broker_nor_the_partition() -> None:
     if not _may_mount():
@@ -202,7 +199,6 @@ def _flip(path: Path, where: str) -> int:
 
 
 @pytest.mark.rules("18")
-@pytest.mark.full(keep=2)
 @pytest.mark.parametrize("where", ["head", "middle", "tail"])
 @pytest.mark.parametrize("stop", ["stopped", "killed"])
 def test_a_bit_flipped_while_the_broker_was_down(
@@ -224,7 +220,6 @@ def test_a_bit_flipped_while_the_broker_was_down(
     _assert_healed(cluster, records, victim, offset)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("where", ["head", "middle", "tail"])
 def test_a_bit_flipped_under_the_running_leader_is_never_served(
     cluster: LocalCluster, records: AckedRecords, where: str
@@ -240,7 +235,6 @@ def test_a_bit_flipped_under_the_running_leader_is_never_served(
     _assert_healed(cluster, records, victim, offset)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("where", ["head", "tail"])
 def test_a_bit_flipped_under_a_running_follower_is_never_served(
     cluster: LocalCluster, records: AckedRecords, where: str
@@ -260,7 +254,6 @@ def test_a_bit_flipped_under_a_running_follower_is_never_served(
 
 
 @pytest.mark.rules("39")
-@pytest.mark.full
 def test_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
     cluster: LocalCluster, records: AckedRecords
 ) -> None:

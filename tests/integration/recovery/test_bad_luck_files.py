@@ -27,8 +27,6 @@ from klamm.client import Admin, Consumer, NewTopic
 from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 _numbers = count()
 
 
@@ -129,7 +127,6 @@ def _end(cluster: LocalCluster, clean: bool) -> None:
         cluster.kill(1)
 
 
-@pytest.mark.full(keep=2)
 @pytest.mark.parametrize(
     ("damage", "clean"),
     [

@@ -23,8 +23,6 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import filler
 from klamm.proto.records_pb2 import NewRecord
 
-pytestmark = pytest.mark.integration
-
 
 def create(admin: Admin, topic: str, batches: bytes, start_offset: int) -> int:
     [created] = admin.create_topics([NewTopic(topic, 1, 3, topic_configs={COPY_OF: "source"})])
@@ -80,7 +78,6 @@ def test_the_console_and_the_metrics_show_a_copy(plain_cluster: LocalCluster, fr
             admin.delete_topics([fresh_topic])  # other tests expect no open transaction
 
 
-@pytest.mark.full
 def test_publish_is_refused_and_dead_letters_wait_for_the_promotion(
     plain_cluster: LocalCluster, fresh_topic: str
 ) -> None:
@@ -103,7 +100,6 @@ def test_publish_is_refused_and_dead_letters_wait_for_the_promotion(
         assert len(wait_for(lambda: plain.read_all(letters))) == 1
 
 
-@pytest.mark.full
 def test_a_batch_above_the_limit_of_grpc_is_copied(plain_cluster: LocalCluster, fresh_topic: str) -> None:
     value = bytes(40 << 20)
     with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:

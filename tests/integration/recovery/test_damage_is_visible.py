@@ -12,8 +12,6 @@ from klamm.client import Producer
 from klamm.deploy.local import LocalCluster
 from typer.testing import CliRunner
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.rules("44")
 def test_every_command_names_records_that_cannot_be_read() -> None:

@@ -25,7 +25,6 @@ from klamm.proto.errors import ErrorCode
 from typer.testing import CliRunner
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="only root may mount a tmpfs"),
 ]
 

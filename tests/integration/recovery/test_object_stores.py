@@ -73,12 +73,10 @@ def test_a_folder_keeps_the_promises_of_a_store(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.rglob("*")] == [".incoming"]
 
 
-@pytest.mark.full
 def test_a_server_keeps_the_promises_of_a_store(server: S3Server) -> None:
     asyncio.run(keeps_its_promises(server.store("some/prefix"), 1_010))  # a page of a listing has 1,000
 
 
-@pytest.mark.full
 def test_wrong_keys_are_an_outage_until_their_file_is_corrected(server: S3Server, tmp_path: Path) -> None:
     async def main() -> None:
         (keys := tmp_path / "keys").write_text(f"AWS_ACCESS_KEY_ID={server.key_id}\nAWS_SECRET_ACCESS_KEY=wrong\n")
@@ -93,7 +91,6 @@ def test_wrong_keys_are_an_outage_until_their_file_is_corrected(server: S3Server
     asyncio.run(main())
 
 
-@pytest.mark.full
 def test_a_broker_serves_the_history_from_a_server(server: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:
     def is_reported() -> bool:
         return any("cannot use its bucket" in each for each in cluster.describe().problems)
@@ -131,7 +128,6 @@ def test_a_broker_serves_the_history_from_a_server(server: S3Server, monkeypatch
             assert key not in described and not any(key.encode() in each for each in files)
 
 
-@pytest.mark.full
 def test_the_scripts_of_the_container_examples_start_a_server_that_needs_the_keys(tmp_path: Path) -> None:
     """They run without containers, so their paths, ports and host name are replaced."""
     services = yaml.safe_load((ROOT / "deploy/compose/bucket.yaml").read_text())["services"]
@@ -169,7 +165,6 @@ def test_the_scripts_of_the_container_examples_start_a_server_that_needs_the_key
             asyncio.run(anonymous.get("ready"))
 
 
-@pytest.mark.full
 def test_each_worker_of_a_combined_node_uploads_its_partitions(tmp_path: Path) -> None:
     port = free_range(6)
     (bucket := tmp_path / "bucket").mkdir()

@@ -47,6 +47,7 @@ def _write(servers: str, value: bytes) -> None:
         producer.send("orders", value).get(timeout=WAIT_S)
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.rules("B14")
 def test_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
     settings = {"transaction.state.log.num.partitions": 1, "offsets.topic.num.partitions": 1}
@@ -73,7 +74,6 @@ def test_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> No
             assert admin.list_consumer_group_offsets("billing")[ORDERS].offset == 1
 
 
-@pytest.mark.full
 def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_cluster(tmp_path: Path) -> None:
     url, folder = (tmp_path / "bucket").as_uri(), tmp_path / "restored"
     settings = {"log.retention.check.interval.ms": 1_000}
@@ -118,7 +118,6 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         assert old_id in _klamm("restore", url, "--list", f"--cluster={new_id}")
 
 
-@pytest.mark.full
 def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> None:
     def files() -> dict[Path, int]:
         return {path: path.stat().st_mtime_ns for path in bucket.rglob("*")}
@@ -152,7 +151,6 @@ def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> N
     assert "orders-0" in _klamm("restore", url, "--check", code=1)
 
 
-@pytest.mark.full
 def test_a_secure_local_cluster_is_restored_from_an_s3_server(tmp_path: Path) -> None:
     folder = tmp_path / "restored"
     with running("garage", tmp_path) as server:

@@ -12,8 +12,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Producer
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 
 def register(registry_url: str, schema: str) -> int:
     body = json.dumps({"schema": json.dumps(schema)}).encode()

@@ -11,8 +11,6 @@ from integration.acked_records import wait_for_isr
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.rules("36")
 def test_records_lost_by_an_unclean_election_are_listed_exported_and_dropped() -> None:

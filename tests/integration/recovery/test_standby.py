@@ -38,8 +38,6 @@ from klamm.schemas.export import Export
 from klamm.schemas.importing import import_registry
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 
-pytestmark = pytest.mark.integration
-
 OPEN = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
@@ -117,6 +115,7 @@ def standby() -> Iterator[Site]:
         yield site
 
 
+@pytest.mark.job("main-paths")
 def test_it_follows_all_that_nobody_has_changed_on_it(primary: Site, standby: Site) -> None:
     primary.admin.alter_consumer_group_offsets("old", {ORDERS: 1})
     primary.admin.alter_share_group_offsets("old-queue", {ORDERS: 1})
@@ -135,7 +134,6 @@ def test_it_follows_all_that_nobody_has_changed_on_it(primary: Site, standby: Si
     assert all(name in output for name in ("billing", "reports", "mails"))
 
 
-@pytest.mark.full
 def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
     wait_for(lambda: not standby.is_healthy())
@@ -145,7 +143,6 @@ def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> Non
     assert standby.is_healthy()
 
 
-@pytest.mark.full
 def test_the_status_fails_beyond_the_allowed_lag(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
     earlier_ms = now_ms() - 120_000
@@ -156,7 +153,6 @@ def test_the_status_fails_beyond_the_allowed_lag(primary: Site, standby: Site) -
         standby.migrate("status --topic=orders --max-lag=600", source)
 
 
-@pytest.mark.full
 def test_the_plan_fails_if_the_copies_do_not_fit(primary: Site, standby: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     with (
         closing(Source(ClientSettings.at(primary.kafka.servers, {}))) as source,
@@ -169,7 +165,6 @@ def test_the_plan_fails_if_the_copies_do_not_fit(primary: Site, standby: Site, m
         assert "--tier" in problem
 
 
-@pytest.mark.full
 def test_locking_programs_out_of_the_source_spares_promoted_topics(primary: Site, standby: Site) -> None:
     kept = {
         MAY_WRITE,
@@ -190,7 +185,6 @@ def test_locking_programs_out_of_the_source_spares_promoted_topics(primary: Site
     assert standby.configured() == {5}
 
 
-@pytest.mark.full
 def test_another_cluster_is_not_followed(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
     with new_site() as empty:
@@ -203,7 +197,6 @@ def test_another_cluster_is_not_followed(primary: Site, standby: Site) -> None:
 
 
 @pytest.mark.rules("50")
-@pytest.mark.full
 def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site, standby: Site) -> None:
     primary.kafka.create("drafts")
     standby.migrate("copy --once", primary)
@@ -219,7 +212,6 @@ def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site,
 
 
 @pytest.mark.rules("50")
-@pytest.mark.full
 def test_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Site) -> None:
     primary.admin.ensure_delays("orders")
     standby.migrate("copy --once", primary)
@@ -235,7 +227,6 @@ def test_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Sit
     assert standby.values("orders")[10:] == [b"job 0", b"job 5"]
 
 
-@pytest.mark.full
 def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> None:
     for site in (primary, standby):
         site.kafka.create("_schemas")
@@ -244,7 +235,6 @@ def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> N
     standby.migrate("promote * --quiet-seconds=0 --exclude _schemas", primary)
 
 
-@pytest.mark.full
 def test_encryption_stops_the_plan_and_the_copy_warns_of_it(primary: Site, standby: Site) -> None:
     source_url = primary.cluster.add_registry()
     rule = {"name": "hide", "mode": "WRITEREAD", "type": "ENCRYPT"}
@@ -258,7 +248,6 @@ def test_encryption_stops_the_plan_and_the_copy_warns_of_it(primary: Site, stand
         assert "orders-value encrypt" in standby.migrate(f"{command} {registries}", primary)
 
 
-@pytest.mark.full
 def test_the_copier_continues_after_a_restore_of_either_side() -> None:
     with new_site(bucket=True) as primary, new_site(bucket=True) as standby:
         for topic in ("orders", "invoices"):
@@ -285,7 +274,6 @@ def test_the_copier_continues_after_a_restore_of_either_side() -> None:
         assert standby.values("orders") == [b"newest"]
 
 
-@pytest.mark.full
 def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
     def register(site: Site, text: str) -> int:
         with SchemaRegistryClient({"url": site.cluster.add_registry()}) as registry:
@@ -325,7 +313,6 @@ def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:
         assert [registry.get_schema(schema_id).schema_str for schema_id in schemas] == ['"int"', '"long"']
 
 
-@pytest.mark.full
 def test_the_way_back_deletes_nothing_if_its_backup_fails(primary: Site, tmp_path: Path) -> None:
     primary.kafka.create("_schemas")
     (tmp_path / "before-failover").mkdir()
@@ -335,7 +322,6 @@ def test_the_way_back_deletes_nothing_if_its_backup_fails(primary: Site, tmp_pat
     assert "orders" in primary.admin.list_topics()
 
 
-@pytest.mark.full
 def test_a_deleted_topic_returns_from_the_standby(primary: Site, standby: Site, tmp_path: Path) -> None:
     standby.migrate("copy --once", primary)
     primary.admin.delete_topics(["orders"])

@@ -16,8 +16,6 @@ from klamm.deploy.machine.ports import PortReservation
 from klamm.deploy.machine.standing_cluster import StandingCluster
 from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
 
-pytestmark = pytest.mark.integration
-
 
 def test_a_secure_cluster_has_instances_with_logins_and_rights_that_keep_their_schemas(tmp_path: Path) -> None:
     with LocalCluster(1, 1, combined=True, secure=True, registry=2, data_folder=tmp_path / "cluster") as cluster:

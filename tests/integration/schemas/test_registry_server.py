@@ -37,8 +37,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.integration
-
 PASSWORD = "pass:wörd"
 PROVIDER = IdentityProvider("ES256")
 
@@ -261,7 +259,6 @@ def test_it_has_the_metrics_that_page_alerts_and_dashboard_name(setup: Setup) ->
         assert "SUCCESS" in setup.shell("promtool check rules registry-alerts.yml")
 
 
-@pytest.mark.full
 def test_without_brokers_it_is_not_ready(setup: Setup) -> None:
     user = setup.user("patient")
     assert httpx.get(f"{setup.monitoring}/readyz").status_code == 200

@@ -19,8 +19,6 @@ from klamm.registry.errors import RegistryError
 from klamm.registry.log import UnusableTopicError
 from klamm.registry.store import Store
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:

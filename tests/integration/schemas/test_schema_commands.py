@@ -34,8 +34,6 @@ from klamm.client import (
 )
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 ORDER = sample("schemas-order")
 TEA = {"item": "tea", "count": 2}
 MONEY = 'syntax = "proto3"; message Money { int64 cents = 1; }'
@@ -106,6 +104,7 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         Path(name).write_text(text)
 
 
+@pytest.mark.job("main-paths")
 def test_the_samples_of_the_page(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "--registry " in shell(sample("schemas-up").removeprefix("klamm ") + "--help")  # the fixture starts one
     assert json.loads(shell.script(sample("schemas-first")).splitlines()[-1]) == TEA
@@ -137,7 +136,6 @@ def test_check_fails_for_problems_and_if_strict_for_warnings(shell: Shell) -> No
     assert "Order.item" in shell("schemas register times order.avsc", code=1)
 
 
-@pytest.mark.full
 def test_a_mistyped_subject_gets_a_suggestion(shell: Shell) -> None:
     shell("schemas register parcels-value order.avsc")
     hint = "Did you mean 'parcels-value'?"
@@ -149,7 +147,6 @@ def test_a_mistyped_subject_gets_a_suggestion(shell: Shell) -> None:
         assert "Did you mean" not in shell(f"schemas {command}")
 
 
-@pytest.mark.full
 def test_a_proto_file_is_registered_with_its_imports_in_a_context(shell: Shell) -> None:
     registered = json.loads(shell.run("schemas register :.shop:bills-value bill.proto --json")[0])
     assert [each["subject"] for each in registered["imports"]] == [":.shop:lib/money.proto"]
@@ -162,7 +159,6 @@ def test_a_proto_file_is_registered_with_its_imports_in_a_context(shell: Shell) 
     assert "--proto-path" in shell("schemas register other bill.proto", code=1)
 
 
-@pytest.mark.full
 def test_check_finds_no_type_in_a_file_that_register_would_not_refer_to(shell: Shell) -> None:
     Path("lib/fee.proto").write_text('syntax = "proto3"; message Fee { Money sum = 1; }')
     Path("fees.proto").write_text('syntax = "proto3"; import "lib/money.proto"; import "lib/fee.proto"; message A {}')
@@ -170,7 +166,6 @@ def test_check_finds_no_type_in_a_file_that_register_would_not_refer_to(shell: S
         assert '"Money" is not defined' in shell(f"schemas {command} :.fees:fees-value fees.proto", code=1)
 
 
-@pytest.mark.full
 def test_a_pydantic_model_is_a_json_schema(shell: Shell) -> None:
     Path("shop_models.py").write_text("import pydantic\nclass User(pydantic.BaseModel):\n    name: str\n")
     shell("schemas register users-value shop_models:User")
@@ -179,7 +174,6 @@ def test_a_pydantic_model_is_a_json_schema(shell: Shell) -> None:
     assert "cannot be loaded" in shell("schemas register users-value shop_models:Other", code=1)
 
 
-@pytest.mark.full
 def test_bad_records_are_shown_named_and_copied_exactly(shell: Shell) -> None:
     for topic in ("mixed", "copy", "again"):
         shell(f"topics create {topic} --partitions 1")
@@ -205,14 +199,12 @@ def test_bad_records_are_shown_named_and_copied_exactly(shell: Shell) -> None:
     assert decoded == [TEA | {"note": ""}, None, TEA | {"note": ""}]
 
 
-@pytest.mark.full
 def test_keys_have_their_own_schema(shell: Shell) -> None:
     Path("name.avsc").write_text('"string"')
     shell("produce keyed -k : --key-schema name.avsc", "ann:text")
     assert shell("consume keyed -o :end -f %k=%s/%K") == '"ann"=text/9'
 
 
-@pytest.mark.full
 def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None:
     shell("topics create async --partitions 1")
     order = TEA | {"item": "coffee"}  # confluent-kafka cannot read up to 5 bytes, even with the GUID in a header
@@ -266,7 +258,6 @@ def give_history(shell: Shell, name: str) -> int:
     return highest
 
 
-@pytest.mark.full
 def test_an_import_keeps_everything_and_overwrites_nothing(shell: Shell) -> None:
     highest = give_history(shell, "moved")
     with new_cluster() as cluster:
@@ -287,7 +278,6 @@ def test_an_import_keeps_everything_and_overwrites_nothing(shell: Shell) -> None
         assert "1 record in 1 topic" in other("restore saved --without-schemas")
 
 
-@pytest.mark.full
 def test_an_import_knows_that_validation_is_on_by_default() -> None:
     def export(**config: object) -> str:
         return json.dumps({"format": "klamm-schemas-1", "configs": {"": config}})
@@ -299,7 +289,6 @@ def test_an_import_knows_that_validation_is_on_by_default() -> None:
         assert other.export()["configs"][""]["validateNewSchemas"] is False
 
 
-@pytest.mark.full
 def test_a_backup_brings_schemas_back_after_compaction(shell: Shell) -> None:
     eager = {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
     with Admin(bootstrap_servers=shell.cluster.bootstrap_servers) as admin:

@@ -17,8 +17,6 @@ from klamm.schemas import worker_process
 from klamm.schemas.sandbox import ENDS_MAX, BlockingSandbox, Decoded, Encoded, Sandbox
 from klamm.schemas.schema import Direction, Forms, InvalidSchemaError, Schema, SchemaType
 
-pytestmark = pytest.mark.integration
-
 STRING = Schema(SchemaType.AVRO, '"string"')
 # Stands in for a library that a hostile input gets the better of. The input says how.
 FAULTY_FORMAT = """

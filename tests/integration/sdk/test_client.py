@@ -11,8 +11,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, DeliveryFuture, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 PARTITIONS = 3
 
 

@@ -14,7 +14,6 @@ from harness.fake_controllers import until
 from klamm.client import Admin, AsyncAdmin, AsyncProducer, AsyncShareConsumer, Producer, ShareConsumer
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
 needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, a parent must not have used gRPC")
 
 PRELUDE = """

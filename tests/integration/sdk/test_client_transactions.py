@@ -13,8 +13,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Admin, Consumer, KafkaError, NewTopic, Producer, ProducerFencedError, TransactionAbortedError
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 WRITER = """
 import sys
 from klamm.client import Producer

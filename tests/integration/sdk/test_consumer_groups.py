@@ -24,8 +24,6 @@ from klamm.client import (
 )
 from klamm.deploy.local import LocalCluster
 
-pytestmark = pytest.mark.integration
-
 PARTITIONS = 6
 GROUP = "workers"
 

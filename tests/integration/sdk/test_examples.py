@@ -19,8 +19,6 @@ from harness.repository import ROOT
 from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 
 def example(name: str) -> list[str]:
     """The command for an example. tests/docs/test_examples_are_run.py looks for these calls."""
@@ -35,7 +33,6 @@ def run(command: list[str], *, tracebacks: int = 0) -> list[str]:
     return done.stdout.splitlines()
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize(
     "command",
     [

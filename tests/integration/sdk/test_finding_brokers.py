@@ -11,8 +11,6 @@ from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from klamm.client import Consumer, Producer
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 def test_the_sdk_finds_its_ports_from_those_for_kafka_clients(klamm: Kit) -> None:
     klamm.topic("orders")
@@ -29,7 +27,6 @@ def test_a_program_for_aiokafka_runs_with_a_changed_import(klamm: Kit, tmp_path:
     assert run_python(program, tmp_path) == "b'hello'\n"
 
 
-@pytest.mark.full
 def test_the_readmes_program_works_with_any_broker_killed(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     if ran_in_own_network(request):
         return

@@ -16,8 +16,6 @@ from harness.repository import ROOT
 from harness.samples import run_shell, sample, samples_of
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 ADDRESS = "127.0.0.1:9192"
 
 

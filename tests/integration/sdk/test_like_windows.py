@@ -13,8 +13,6 @@ from harness.repository import ROOT
 from harness.samples import SDK_SERVERS, run_shell, sample
 from klamm.deploy.local import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 IMITATION = ROOT / "tests" / "packaging" / "imitation" / "windows"
 
 

@@ -19,8 +19,6 @@ from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.key_hash import partition_for_key
 
-pytestmark = pytest.mark.integration
-
 NONE, NOT_HELD = ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE
 
 
@@ -48,6 +46,7 @@ def jobs(count: int, partitions: int = 3) -> list[pb.NewRecord]:
     return [pb.NewRecord(value=b"%d" % number, partition=number % partitions) for number in range(count)]
 
 
+@pytest.mark.job("main-paths")
 def test_every_broker_writes_and_reads_every_partition(admin: Admin, clients: dict[int, PlainClient]) -> None:
     topic = new_topic(admin, **{"retention.ms": "-1"})  # or retention may delete these old records
     headers = [pb.Header(key="empty", value=b""), pb.Header(key="null")]

@@ -20,8 +20,6 @@ from klamm.proto.broker_pb2 import LoginRequest, MetadataRequest
 from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.transport.login_metadata import LoginMessage
 
-pytestmark = pytest.mark.integration
-
 ANN_MAY_LOG_IN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="a-long-secret";'
 
 

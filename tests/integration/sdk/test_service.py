@@ -23,8 +23,6 @@ from klamm.schemas import Registry
 from klamm.testing import Kit
 from pydantic import BaseModel
 
-pytestmark = pytest.mark.integration
-
 
 class Order(BaseModel):
     id: int
@@ -38,7 +36,6 @@ def orders(klamm: Kit) -> Iterator[Consumer]:
         yield consumer
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("service", [sample("service-billing"), sample("service-asyncio")], ids=["blocking", "asyncio"])
 def test_the_guides_service_bills_an_order_that_was_sent_back(klamm: Kit, tmp_path: Path, service: str) -> None:
     write_files(tmp_path, service, sample("service-models"))
@@ -63,6 +60,7 @@ def test_the_guides_tests_pass_without_faults(tmp_path: Path) -> None:
     assert "warnings about clients" not in run_pytest(tmp_path, "2 passed", "--klamm-explore-seconds=0")
 
 
+@pytest.mark.job("main-paths")
 def test_a_signal_ends_it_after_the_current_record(klamm: Kit, orders: Consumer) -> None:
     finished = []
 
@@ -101,7 +99,7 @@ def test_a_missing_right_ends_it_and_blames_no_record(
     assert letters.records() == []
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("main-paths")
 @pytest.mark.parametrize("is_committed", [True, False])
 def test_a_commit_that_times_out_counts_once(klamm: Kit, is_committed: bool) -> None:
     def bill(record: ConsumerRecord) -> None:

@@ -13,12 +13,9 @@ from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 PROGRAMS = [sample("transactions-sdk"), sample("transactions-confluent")]
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("program", PROGRAMS, ids=["klamm", "confluent_kafka"])
 def test_each_order_gets_one_invoice(program: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with LocalCluster(brokers=1, controllers=1) as cluster:
@@ -82,7 +79,6 @@ def run_with_aiokafka(klamm: Kit, name: str = "billing-1") -> None:
     klamm.run([sys.executable, "-c", sample("transactions-aiokafka", own)])
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("fault", ["refusal", "crash"])
 def test_a_program_with_aiokafka_survives(klamm: Kit, fault: str) -> None:
     klamm.topic("orders").seed(["1", "2"])

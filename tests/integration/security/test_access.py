@@ -20,8 +20,6 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ClusterAuthorizationFailedError, TopicAuthorizationFailedError
 
-pytestmark = pytest.mark.integration
-
 SETTINGS = parse_properties(sample("acls-settings")) | {"allow.everyone.if.no.acl.found": "true"}
 """Nobody has logged in here. So everybody may do what no ACL is about: these tests never add one for the cluster."""
 
@@ -38,6 +36,7 @@ def klamm(cluster: LocalCluster, *arguments: str, code: int = 0, answer: str = "
     return done.stdout + done.stderr
 
 
+@pytest.mark.job("main-paths")
 def test_an_acl_from_the_command_line_is_seen_by_kafkas_clients_and_takes_effect(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("orders", 1)])
@@ -93,7 +92,6 @@ def test_users_are_created_and_deleted_and_their_passwords_come_from_files_or_st
     assert "There are no users" in klamm(cluster, "users", "list")
 
 
-@pytest.mark.full
 def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> None:
     user = klamm(cluster, *shlex.split(sample("logins-user"))[1:], answer="a-long-secret\n")
     klamm(cluster, "users", "delete", "ann")
@@ -105,7 +103,6 @@ def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> 
         assert row in " ".join(listed.split())
 
 
-@pytest.mark.full
 def test_quotas_are_set_listed_and_deleted(cluster: LocalCluster) -> None:
     def quotas(command: str, code: int = 0) -> str:
         return " ".join(klamm(cluster, "quotas", *shlex.split(command), code=code).split())

@@ -29,8 +29,6 @@ from klamm.proto import broker_pb2, controller_pb2, forwarding_pb2, raft_pb2, re
 from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, ProduceRequest
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 MEBIBYTE = 1 << 20
 CALL_MS = int(CALL_SECONDS * 1000)
 STALL_SECONDS_MAX = 40.0

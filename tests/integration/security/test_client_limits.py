@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import httpx
-import pytest
 from campaigns.memory import attacks
 from klamm.client import Producer
 from klamm.deploy.local import LocalCluster
-
-pytestmark = pytest.mark.integration
 
 
 def test_unfinished_calls_close_their_connection_and_show_in_the_metrics() -> None:

@@ -41,8 +41,6 @@ from klamm.proto.broker_pb2 import DeleteTopicsRequest
 from klamm.tables import scan, sink, write
 from klamm.tasks.dramatiq import KlammBroker
 
-pytestmark = pytest.mark.integration
-
 ORDERS = TopicPartition("orders", 0)
 NewUser = Callable[..., User]
 

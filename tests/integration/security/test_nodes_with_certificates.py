@@ -25,8 +25,6 @@ from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.transport.node_identity import NodeRole
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.integration
-
 HOST = "127.0.0.1"
 IDS = (1, 2, 3)
 TOPIC = "orders"

@@ -13,8 +13,6 @@ from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:

@@ -17,8 +17,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.tables import sink, source
 from klamm.tables.iceberg import waiting
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[str]:

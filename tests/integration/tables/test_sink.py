@@ -34,8 +34,6 @@ from klamm.tables.iceberg import SinkError
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.sink import Sink
 
-pytestmark = pytest.mark.integration
-
 
 class Topic:
     """`orders`, with two partitions, and a folder for its table."""
@@ -93,6 +91,7 @@ def topic(cluster: LocalCluster, tmp_path: Path) -> Iterator[Topic]:
         admin.delete_topics(["orders"])
 
 
+@pytest.mark.job("main-paths")
 def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: Topic) -> None:
     topic.create()
     command = "sink", "orders", str(topic.lake), "--exit-at-end", "--bootstrap-servers", topic.servers
@@ -111,7 +110,6 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
     assert "<strong>3 records</strong>" in of_group
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_a_field_with_the_name_of_a_column_does_not_stop_the_sink(topic: Topic, policy: str) -> None:
     topic.create(policy)
@@ -124,7 +122,6 @@ def test_a_field_with_the_name_of_a_column_does_not_stop_the_sink(topic: Topic, 
     assert topic.read("_lsn_field", "_timestamp_day_field_int64", "klamm's own column key")[1] == (3, 4, 5)
 
 
-@pytest.mark.full
 def test_values_that_need_a_registry_are_stored_undecoded_only_on_request(topic: Topic) -> None:
     topic.create()
     topic.send(b"\0\0\0\0\1\2")
@@ -135,7 +132,6 @@ def test_values_that_need_a_registry_are_stored_undecoded_only_on_request(topic:
     assert topic.read("_value") == [(b"\0\0\0\0\1\2",)]
 
 
-@pytest.mark.full
 def test_a_running_sink_notices_a_rollback_of_an_idle_partition(topic: Topic) -> None:
     topic.create()
     topic.send({"n": 1})
@@ -154,7 +150,6 @@ def test_a_running_sink_notices_a_rollback_of_an_idle_partition(topic: Topic) ->
     assert topic.read("n") == [(1,), (2,)]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("through", ["sdk", "kafka"])
 def test_missing_records_and_a_new_topic_stop_the_sink(topic: Topic, through: str) -> None:
     topic.create()
@@ -174,7 +169,6 @@ def test_missing_records_and_a_new_topic_stop_the_sink(topic: Topic, through: st
         topic.sink(**options)
 
 
-@pytest.mark.full
 def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) -> None:
     topic.create("compact")
     for key, values in {b"a": [{"n": 1}, {"n": 2}, b"no JSON"], b"b": [{"n": 3}], b"c": [{"n": 4}]}.items():
@@ -189,7 +183,6 @@ def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) ->
     assert topic.read("_key", "n") == [(b"a", 2), (b"c", 5)]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("through", ["sdk", "kafka"])
 def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def commit_or_fail(self: Sink) -> None:
@@ -231,7 +224,6 @@ def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch:
     assert topic.read("_partition", "_offset") == [(partition, offset) for partition in (0, 1) for offset in sent]
 
 
-@pytest.mark.full
 def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) -> None:
     topic.create()
     topic.send({"n": 1})
@@ -250,7 +242,6 @@ def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) 
     assert yaml.safe_load(sample("sink-catalog"))["catalog"]["lake"]["uri"]
 
 
-@pytest.mark.full
 def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
     def step_and_stop(self: Sink) -> None:
         step(self)
@@ -264,7 +255,6 @@ def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypat
     assert topic.sink(until_end=False, every_s=3600, stop=stop).records == 1
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("through", ["sdk", "kafka"])
 def test_a_sink_without_partitions_has_no_lag(topic: Topic, through: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def step_and_leave(self: Sink) -> None:
@@ -282,7 +272,6 @@ def test_a_sink_without_partitions_has_no_lag(topic: Topic, through: str, monkey
     assert topic.sink(until_end=False, stop=stop, **options).lag == 0
 
 
-@pytest.mark.full
 def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(topic: Topic, tmp_path: Path) -> None:
     topic.create()
     topic.send({"n": 1})
@@ -295,7 +284,6 @@ def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(t
     assert polars.read_parquet(file).select("kafka_offset", "n").rows() == [(0, 1)]
 
 
-@pytest.mark.full
 def test_the_command_takes_a_schema_and_columns(topic: Topic, tmp_path: Path) -> None:
     topic.create()
     topic.send(b"\x08\x07\x12\x03tea")
@@ -327,7 +315,6 @@ def test_mistakes_get_a_message(topic: Topic, tmp_path: Path, arguments: list[st
     assert done.returncode and problem in done.stderr
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("is_added_before", [True, False])
 def test_a_partition_that_a_restore_has_lost_stops_the_sink(
     topic: Topic, tmp_path: Path, is_added_before: bool

@@ -17,8 +17,6 @@ from klamm.tables.iceberg import SinkError
 from klamm.tables.iceberg.catalog import open_catalog
 from klamm.testing.relay import Relay
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 
 def write(cluster: LocalCluster, *values: bytes) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:

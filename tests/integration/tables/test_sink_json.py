@@ -20,8 +20,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.tables.iceberg import SinkError
 
-pytestmark = pytest.mark.full
-
 
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.lists(RECORDS, min_size=1, max_size=10), min_size=1, max_size=4))

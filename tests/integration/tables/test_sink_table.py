@@ -22,8 +22,6 @@ from klamm.tables.iceberg.table import SinkTable, TableSettings
 from klamm.tables.iceberg.tables import SinkTables
 from pyiceberg.exceptions import CommitStateUnknownException
 
-pytestmark = pytest.mark.full
-
 DAY_MS = 24 * 3600 * 1000
 NOON = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC)
 

@@ -17,8 +17,6 @@ from klamm.tables.connection import Connection
 from klamm.tables.raw import RAW
 from klamm.tables.source import read_ranges
 
-pytestmark = pytest.mark.integration
-
 FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
 HEADERS = [("a", b"1"), ("a", None)]
 
@@ -110,7 +108,6 @@ def test_committed_offsets_are_read_back(connect: Callable[..., Any], request: p
         assert source.committed(FIRST) == 3
 
 
-@pytest.mark.full
 def test_a_member_starts_where_its_listener_says(connect: Callable[..., Any], request: pytest.FixtureRequest) -> None:
     class Start(ConsumerRebalanceListener):
         def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:

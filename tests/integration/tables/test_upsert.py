@@ -20,8 +20,6 @@ from klamm.tables.iceberg import SinkError, upkeep
 from klamm.tables.iceberg.pending import Part
 from klamm.tables.iceberg.waiting import without_waiting
 
-pytestmark = pytest.mark.full
-
 LATER_MS = 10**9
 
 

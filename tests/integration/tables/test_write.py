@@ -20,9 +20,6 @@ from klamm.schemas.registry_client import RegistryClient
 from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistrySettings, scan, write, writing
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-full = pytest.mark.full
-
 FORMATS: list[Any] = ["avro", "protobuf", "json"]
 ORDERS = pa.table({"customer": ["ann", "bob", "ann"], "count": [2, 1, None]})
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
@@ -72,7 +69,6 @@ def way(request: pytest.FixtureRequest, klamm: Kit) -> dict[str, Any]:
     return kafka if request.param == "kafka" else {}
 
 
-@full(keep=1)
 @pytest.mark.parametrize("seeds", [range(1), range(1, 5)], ids=str)
 def test_a_scan_gives_a_generated_frame_back(klamm: Kit, seeds: range) -> None:
     for seed in seeds:
@@ -89,7 +85,6 @@ def test_a_scan_gives_a_generated_frame_back(klamm: Kit, seeds: range) -> None:
             assert rows(topic, *of.names) == frame.to_pylist(), topic
 
 
-@full
 def test_confluents_deserializers_read_keys_and_values(klamm: Kit, request: pytest.FixtureRequest) -> None:
     from confluent_kafka.schema_registry import SchemaRegistryClient, avro, json_schema, protobuf
     from confluent_kafka.serialization import MessageField, SerializationContext
@@ -124,7 +119,6 @@ def test_confluents_deserializers_read_keys_and_values(klamm: Kit, request: pyte
         assert [read(form, MessageField.VALUE.value, written.value)] == frame.to_pylist()
 
 
-@full
 def test_a_key_is_text_and_chooses_javas_partition_and_values_are_json_without_a_registry(
     klamm: Kit, way: dict[str, Any]
 ) -> None:
@@ -134,7 +128,6 @@ def test_a_key_is_text_and_chooses_javas_partition_and_values_are_json_without_a
     assert found == {b"%d" % n: (partition_for_key(b"%d" % n, 5), {"id": n}) for n in range(20)}
 
 
-@full
 def test_a_scanned_frame_keeps_keys_headers_times_and_tombstones(klamm: Kit, way: dict[str, Any]) -> None:
     import pandas as pd
     import polars as pl
@@ -158,7 +151,6 @@ def test_a_scanned_frame_keeps_keys_headers_times_and_tombstones(klamm: Kit, way
         assert rows(name, *names) == rows("orders", *names), name
 
 
-@full
 def test_only_a_named_index_of_pandas_is_written(klamm: Kit) -> None:
     import pandas as pd
 
@@ -170,7 +162,6 @@ def test_only_a_named_index_of_pandas_is_written(klamm: Kit) -> None:
     assert [each.json for each in klamm.topic("unnamed").records()] == [{"id": 1, "count": 9}]
 
 
-@full
 def test_the_latest_schemas_of_the_subjects_are_used(klamm: Kit) -> None:
     registry = RegistryClient(RegistrySettings(url=klamm.registry_url))
     text = 'syntax = "proto3"; message Other {} message Order { string customer = 1; optional int32 count = 2; }'
@@ -189,7 +180,6 @@ def test_the_latest_schemas_of_the_subjects_are_used(klamm: Kit) -> None:
         write("orders", ORDERS, key="id")
 
 
-@full
 def test_unknown_protobuf_fields_are_written_back_or_refused_and_get_into_no_schema(klamm: Kit) -> None:
     import pandas as pd
     import polars as pl
@@ -223,7 +213,6 @@ def test_unknown_protobuf_fields_are_written_back_or_refused_and_get_into_no_sch
         write("avro", keyed)
 
 
-@full
 def test_a_column_without_a_type_gets_into_a_new_schema_only_from_a_scan(klamm: Kit) -> None:
     frame = pa.table({"count": [1], "note": [None]})
     for form in FORMATS:
@@ -240,7 +229,6 @@ def test_a_column_without_a_type_gets_into_a_new_schema_only_from_a_scan(klamm: 
     assert rows("copy", "count", "note") == frame.to_pylist()
 
 
-@full
 @pytest.mark.klamm_allow_warnings("refused_records")
 @pytest.mark.parametrize(("transactional_id", "kept"), [(None, 4), ("loader", 0)])
 def test_a_row_that_fails_is_named(
@@ -276,7 +264,6 @@ def test_a_forgotten_registry_adds_no_json_to_a_topic_with_schemas(klamm: Kit, w
     assert len(klamm.topic("orders").records()) == len(klamm.topic("new").records()) == 2
 
 
-@full
 def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
     url = {"http://127.0.0.1:8081": klamm.registry_url}
     klamm.topic("orders")

@@ -13,8 +13,6 @@ from klamm.client import KafkaConfigurationError, KafkaError, MessageSizeTooLarg
 from klamm.tasks.connection import Connection
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 CONNECTION = Connection(prefix="shop.")
 
 

@@ -32,8 +32,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Admin
 from klamm.testing import Kit, LocalCluster, Program
 
-pytestmark = pytest.mark.integration
-
 EXAMPLE = ROOT / "examples" / "django_site"
 CASES = "-m pytest -p klamm.testing.pytest_plugin -p case_fixtures --klamm-brokers 1 --ds more_settings"
 
@@ -148,7 +146,6 @@ def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, si
     assert output.count("Subject: Invoice") == 1
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluster, site: Site, database: None) -> None:
     sender = User(secure_node, site.folder, [])  # so the task is left to the worker
@@ -163,6 +160,7 @@ def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluste
     assert states(site) == ["say SUCCESSFUL"]
 
 
+@pytest.mark.job("main-paths")
 def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
     queue = klamm.queue("default")
     program = (
@@ -182,7 +180,6 @@ def test_the_page_shows_the_example() -> None:
         assert text in code
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: Path, tmp_path: Path) -> None:
     variables = {"PATH": f"{environment / 'bin'}{os.pathsep}{os.environ['PATH']}", "PYTEST_ADDOPTS": ""}
@@ -207,14 +204,12 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
     run_shell(sample("django-worker", {"1000": "1000 --burst"}), tmp_path, variables)
 
 
-@pytest.mark.full
 def test_the_test_of_the_example(site: Site) -> None:
     command = "python -m pytest -p klamm.testing.pytest_plugin --klamm-brokers 1 -W error"
     assert "1 passed" in site.run(command)
     assert "1 passed" in site.run(f"{command} --ds recurring.settings recurring")
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_the_backend_inside_a_site(site: Site) -> None:
     (site.folder / "outcomes.py").write_text(sample("django-outcomes"), encoding="utf-8")
@@ -222,13 +217,11 @@ def test_the_backend_inside_a_site(site: Site) -> None:
     site.run_cases("cases.py")
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.timeout(600)
 def test_commits_recurring_tasks_and_the_admin(site: Site, database: None) -> None:
     site.run_cases("database_cases.py")
 
 
-@pytest.mark.full
 def test_results_reach_another_process(klamm: Kit, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "more_settings")
     with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:
@@ -244,7 +237,6 @@ def test_results_reach_another_process(klamm: Kit, site: Site, monkeypatch: pyte
     klamm.queue("shop.default").wait_drained()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("option", ["--processes", "--threads"])
 def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(
     klamm: Kit, site: Site, checks: None, option: str
@@ -262,7 +254,6 @@ def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(
     assert (left.lag, left.waiting, sum(left.attempts)) == (2, 2, 0) and not queue.members()
 
 
-@pytest.mark.full
 def test_a_killed_process_is_replaced_and_its_task_does_not_wait_for_its_lock(
     klamm: Kit, site: Site, checks: None
 ) -> None:
@@ -279,7 +270,6 @@ def test_a_killed_process_is_replaced_and_its_task_does_not_wait_for_its_lock(
     assert worker.output.count("began 1") == 1
 
 
-@pytest.mark.full(keep=1)
 def test_tasks_that_hang_or_crash_fail_and_harm_no_other(klamm: Kit, site: Site, database: None) -> None:
     queue = klamm.queue("default", attempts=1)
     site.run("python manage.py migrate")
@@ -299,7 +289,6 @@ def test_tasks_that_hang_or_crash_fail_and_harm_no_other(klamm: Kit, site: Site,
     klamm.wait_until(lambda: is_gone(hanging) and is_gone(crashed))
 
 
-@pytest.mark.full
 def test_a_process_is_replaced_after_its_number_of_tasks(klamm: Kit, site: Site, checks: None) -> None:
     klamm.queue("default")
     seed(klamm, "checks.tasks.say", *([number] for number in range(5)))
@@ -307,7 +296,6 @@ def test_a_process_is_replaced_after_its_number_of_tasks(klamm: Kit, site: Site,
     assert sorted(map(pids.count, set(pids))) == [1, 2, 2]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("option", ["--processes", "--threads"])
 def test_a_task_can_start_and_end_processes(klamm: Kit, site: Site, checks: None, option: str) -> None:
     klamm.queue("default")
@@ -316,7 +304,6 @@ def test_a_task_can_start_and_end_processes(klamm: Kit, site: Site, checks: None
     assert f"children ended with {{-{signal.SIGTERM:d}}}, start method None" in output
 
 
-@pytest.mark.full
 def test_a_task_and_its_processes_end_when_the_worker_is_killed(klamm: Kit, site: Site, checks: None) -> None:
     klamm.queue("default")
     seed(klamm, "checks.tasks.hang", [])
@@ -331,7 +318,6 @@ def test_a_task_and_its_processes_end_when_the_worker_is_killed(klamm: Kit, site
     klamm.wait_until(lambda: is_gone(child) and is_gone(helper))
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("code", "hint"),
     [("import a_missing_module", "a_missing_module"), ("import os; os.kill(os.getpid(), 9)", "signal 9")],
@@ -348,7 +334,6 @@ def test_a_worker_exits_if_new_processes_cannot_load_the_site(
     assert worker.wait() == 1 and hint in worker.output
 
 
-@pytest.mark.full
 def test_a_worker_stops_while_a_new_process_hangs(klamm: Kit, site: Site, checks: None) -> None:
     klamm.queue("default")
     worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
@@ -362,7 +347,6 @@ def test_a_worker_stops_while_a_new_process_hangs(klamm: Kit, site: Site, checks
     assert worker.wait() == 0
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("database", ["postgres"], indirect=True)
 def test_a_restart_of_the_database_repeats_no_task(klamm: Kit, site: Site, database: None, server: Postgres) -> None:
     queue = klamm.queue("default", attempts=1)
@@ -385,7 +369,6 @@ def test_a_restart_of_the_database_repeats_no_task(klamm: Kit, site: Site, datab
     assert worker.output.count("began") == 2
 
 
-@pytest.mark.full
 def test_two_workers_make_one_task_for_each_tick(klamm: Kit, site: Site, database: None) -> None:
     queue = klamm.queue("default")
     schedule = {"checks.tasks.say": {"cron": "* * * * * *", "args": ["tick"]}}
@@ -406,7 +389,6 @@ def test_two_workers_make_one_task_for_each_tick(klamm: Kit, site: Site, databas
     assert {later - earlier for earlier, later in pairwise(ticks)} == {timedelta(seconds=1)}
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("option", ["", "--preload"])
 def test_each_process_of_gunicorn_can_enqueue(klamm: Kit, site: Site, option: str) -> None:
     port, application = free_range(1), "django.core.wsgi:get_wsgi_application()"

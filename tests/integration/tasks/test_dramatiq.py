@@ -26,8 +26,6 @@ from klamm.tasks.connection import Connection
 from klamm.tasks.dramatiq import KlammBroker
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 APP = """# app.py
 import os, pathlib, time, dramatiq
 from klamm.tasks.dramatiq import KlammBroker
@@ -78,6 +76,7 @@ def send_work(broker: KlammBroker, count: int) -> list[str]:
     return names
 
 
+@pytest.mark.job("main-paths")
 def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
     queue, seen = klamm.queue("default", attempts=1), []
 
@@ -266,7 +265,6 @@ def test_errors_are_those_that_dramatiq_expects(broker: KlammBroker) -> None:
             call()
 
 
-@pytest.mark.full
 def test_pipelines_groups_results_and_time_limits(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
     broker.add_middleware(Results(backend=StubBackend()))
     broker.emit_after("process_boot")  # starts the thread for time limits
@@ -306,7 +304,6 @@ def test_prefetch_limits_a_consumer_and_its_jobs_outlive_it(klamm: Kit, broker: 
     queue.wait_members(0)
 
 
-@pytest.mark.full
 def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(klamm: Kit, broker: KlammBroker, folder: Path) -> None:
     queue = klamm.queue("default")
     send_work(broker, 6)
@@ -321,7 +318,6 @@ def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(klamm: Kit, broker
     assert (left.lag, left.waiting, sum(left.attempts)) == (4, 4, 0) and not queue.members()
 
 
-@pytest.mark.full
 def test_the_jobs_of_a_killed_worker_do_not_wait_for_their_locks(klamm: Kit, broker: KlammBroker, folder: Path) -> None:
     queue = klamm.queue("default", lock_s=3600)
     names = send_work(broker, 4)
@@ -335,7 +331,6 @@ def test_the_jobs_of_a_killed_worker_do_not_wait_for_their_locks(klamm: Kit, bro
     klamm.wait_until(lambda: sorted(re.findall(r"did (\d)", second.output)) == names)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("option", ["", "--preload"])
 def test_each_process_of_gunicorn_can_send(klamm: Kit, folder: Path, option: str) -> None:
     port = free_range(1)
@@ -347,7 +342,6 @@ def test_each_process_of_gunicorn_can_send(klamm: Kit, folder: Path, option: str
     assert sorted(record.json["args"] for record in klamm.topic("default").records()) == [[f"{n}"] for n in range(5)]
 
 
-@pytest.mark.full
 def test_the_samples_of_the_page(klamm: Kit, folder: Path) -> None:
     run_python(sample("dramatiq-send"), folder)
     settings = sample("dramatiq-django") + 'INSTALLED_APPS = ["django_dramatiq"]'
@@ -357,7 +351,6 @@ def test_the_samples_of_the_page(klamm: Kit, folder: Path) -> None:
     assert [len(klamm.topic(name).records()) for name in ("mails", "shop.default")] == [1, 1]
 
 
-@pytest.mark.full
 @pytest.mark.usefixtures("broker")  # which resets Dramatiq's global broker afterwards
 def test_the_test_of_the_page_passes(klamm: Kit, folder: Path) -> None:
     names = runpy.run_path(str(folder / "mails.py"))

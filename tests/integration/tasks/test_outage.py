@@ -13,8 +13,6 @@ from klamm.proto.errors import KafkaTimeoutError, NodeNotReadyError, TopicAuthor
 from klamm.tasks.connection import Connection
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 HOUR_MS = 3_600_000
 
 
@@ -41,7 +39,6 @@ def test_the_timeout_covers_the_setup_for_all_threads_and_later_sends_do_not_wai
             connection.send("reports", b"job")
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("is_set_up", [False, True])
 @pytest.mark.parametrize(("fail", "repair"), [("kill", "start_node"), ("pause", "resume")])
 def test_sends_fail_at_once_until_a_broker_responds(
@@ -64,7 +61,6 @@ def test_sends_fail_at_once_until_a_broker_responds(
         cluster.wait_until(lambda: is_sent(connection))
 
 
-@pytest.mark.full
 def test_a_failover_goes_unnoticed() -> None:
     with LocalCluster(3, 3, combined=True, spare=False) as cluster:
         connection = Connection(bootstrap_servers=cluster.bootstrap_servers, queue_options={"partitions": 1})
@@ -84,7 +80,6 @@ def test_a_refusal_is_no_outage(klamm: Kit) -> None:
         connection.send("mails", b"stored")
 
 
-@pytest.mark.full
 def test_a_queue_that_times_out_does_not_fail_the_others(klamm: Kit) -> None:
     with closing(Connection()) as connection:
         connection.ensure("mails")

@@ -14,7 +14,7 @@ from harness.klamm_command import run_klamm
 from klamm.client import Admin, PartitionTiers, TopicPartition
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.klamm(bucket=True)]
+pytestmark = pytest.mark.klamm(bucket=True)
 
 ORDERS = TopicPartition("orders", 0)
 TIERED = {"remote.storage.enable": True, "local.retention.ms": 3_600_000}
@@ -44,7 +44,6 @@ def test_records_are_read_from_the_bucket(klamm: Kit) -> None:
     assert tiers()[:3] == (0, 1, 1)
 
 
-@pytest.mark.full
 def test_commands_console_and_metrics_show_the_bucket(klamm: Kit) -> None:
     orders = klamm.topic("orders")
     orders.seed(["first", "second"])
@@ -70,7 +69,6 @@ def test_commands_console_and_metrics_show_the_bucket(klamm: Kit) -> None:
     assert size.endswith(f" {found.bucket_bytes}")
 
 
-@pytest.mark.full
 def test_faults_hold_for_every_broker_and_end_with_the_test(klamm: Kit) -> None:
     orders = klamm.topic("orders")
     orders.seed(["old"])
@@ -94,7 +92,6 @@ def test_faults_hold_for_every_broker_and_end_with_the_test(klamm: Kit) -> None:
     assert texts(klamm) == ["old", "new"]
 
 
-@pytest.mark.full
 def test_moved_time_ages_both_tiers_and_keeps_what_the_bucket_lacks(klamm: Kit) -> None:
     orders = klamm.topic("orders", settings=TIERED)
     orders.seed(["first"])
@@ -111,7 +108,6 @@ def test_moved_time_ages_both_tiers_and_keeps_what_the_bucket_lacks(klamm: Kit) 
     assert tiers()[:3] == (1, 3, 3) and texts(klamm) == ["second", "third"]
 
 
-@pytest.mark.full
 def test_queues_lag_backups_and_trim_go_by_the_start_in_the_bucket(klamm: Kit, tmp_path: Path) -> None:
     orders, now_ms = klamm.topic("orders", settings=TIERED), int(1000 * time.time())
     queue = klamm.queue("packers", "orders")
@@ -134,7 +130,6 @@ def test_queues_lag_backups_and_trim_go_by_the_start_in_the_bucket(klamm: Kit, t
     assert texts(klamm) == ["b", "c"]
 
 
-@pytest.mark.full
 def test_a_restored_cluster_has_the_records_and_serves_the_next_test(klamm: Kit) -> None:
     orders = klamm.topic("orders")
     orders.seed(["old"])

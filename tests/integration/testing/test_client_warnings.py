@@ -17,7 +17,6 @@ from integration.testing.correct_programs import SERVICES, Serve, running
 from klamm.testing import Kit, WarningKind
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.klamm_allow_warnings,
     # kafka-python and aiokafka leave sockets to the garbage collector.
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),

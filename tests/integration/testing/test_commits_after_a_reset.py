@@ -9,7 +9,7 @@ from harness.waiting import WAIT_MS, WAIT_S
 from klamm import client
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings]
+pytestmark = pytest.mark.klamm_allow_warnings
 
 
 @pytest.mark.parametrize(("protocol", "in_transaction"), [("classic", True), ("consumer", False)])

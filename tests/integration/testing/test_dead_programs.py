@@ -9,8 +9,6 @@ import pytest
 from klamm.client import Admin
 from klamm.testing import Kit, Program, program_sessions, wait_until
 
-pytestmark = pytest.mark.integration
-
 # The sessions of 45 s and the transaction's minute are longer than the kit's waits.
 MEMBER = """
 import os, sys, confluent_kafka, klamm.client
@@ -77,7 +75,6 @@ def pause(program: Program) -> None:
     os.kill(program.pid, signal.SIGSTOP)
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("kind", ["sdk", "classic", "consumer", "share"])
 def test_a_member_that_its_new_coordinator_has_never_seen_is_removed(klamm: Kit, kind: str) -> None:
     doomed = start_members(klamm, kind)
@@ -87,7 +84,6 @@ def test_a_member_that_its_new_coordinator_has_never_seen_is_removed(klamm: Kit,
     klamm.wait_until(lambda: clients(klamm) == ["silent"])
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("change", ["move", "kill", "restart"])
 def test_a_member_that_returns_with_a_new_coordinator_is_removed_again(klamm: Kit, change: str) -> None:
     """A classic group stores its members only at the end of a rebalance, which the silent member holds up."""
@@ -101,7 +97,6 @@ def test_a_member_that_returns_with_a_new_coordinator_is_removed_again(klamm: Ki
     klamm.wait_until(lambda: clients(klamm) == ["silent"])
 
 
-@pytest.mark.full
 def test_a_transaction_is_aborted_if_its_program_died_while_no_broker_ran(klamm: Kit) -> None:
     programs = {}
     for name in ("doomed", "idle"):
@@ -128,7 +123,6 @@ def kill_in_a_transaction(klamm: Kit, name: str) -> None:
     program.kill()
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize(
     ("api", "timeout_ms", "stable_end"),
     [("AddOffsetsToTxn", 60_000, 0), ("AddOffsetsToTxn", 30_000, 2), ("EndTxn", 60_000, 2)],
@@ -153,14 +147,12 @@ def test_a_check_aborts_the_transaction_only_if_it_hides_records(klamm: Kit) -> 
     klamm.assert_exactly_once([1], invoices)
 
 
-@pytest.mark.full
 def test_a_stalled_wait_aborts_the_transaction(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_sessions, "_OPEN_SECONDS_MAX", 3600)
     kill_in_a_transaction(klamm, "invoices")
     klamm.wait_until(lambda: not open_transactions())
 
 
-@pytest.mark.full
 def test_the_transaction_ends_early_without_a_wait_of_the_kit(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_sessions, "_OPEN_SECONDS_MAX", 1)
     kill_in_a_transaction(klamm, "invoices")

@@ -16,8 +16,6 @@ from harness.samples import run_shell, sample
 from harness.waiting import WAIT_S, wait_for
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 WITH_FIXTURE = """# test_fixture.py
 def test_with_the_fixture(klamm):
     assert klamm.bootstrap_servers == "127.0.0.1:PORT"
@@ -105,20 +103,18 @@ def test_a_suite_and_the_fixture_share_the_cluster_at_a_fixed_port(tmp_path: Pat
     run_pytest(tmp_path, "2 passed", "-Wignore", *options_of(sample("suite-fixed-command", {"9092": port})))
 
 
-@pytest.mark.full
 def test_the_registry_at_a_fixed_port_runs_before_the_first_test(tmp_path: Path, port: int) -> None:
     write_files(tmp_path, WITH_REGISTRY.replace("PORT", str(port)))
     run_pytest(tmp_path, "1 passed", "test_registry.py", f"--klamm-registry-port={port}", "--klamm-brokers=1")
 
 
-@pytest.mark.full
 def test_workers_share_the_fixed_port_and_are_refused_the_fixture(tmp_path: Path, port: int) -> None:
     write_files(tmp_path, WITH_FIXTURE)
     options = options_of(sample("suite-fixed-command", {"9092": port}))
     assert "without -n" in run_pytest(tmp_path, "1 passed, 1 error", "-p", "xdist.plugin", "-n2", "-Wignore", *options)
 
 
-@pytest.mark.parametrize("file", ["test_containers.py", pytest.param("test_others.py", marks=pytest.mark.full)])
+@pytest.mark.parametrize("file", ["test_containers.py", "test_others.py"])
 def test_containers_start_without_docker(tmp_path: Path, port: int, file: str, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("testcontainers")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
@@ -137,7 +133,6 @@ def test_run_returns_the_exit_code_and_leaves_nothing(
     assert_gone(Path((tmp_path / "folder").read_text().strip()))
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGINT, 130), (signal.SIGKILL, -9)])
 def test_a_signal_ends_the_program_and_the_cluster(number: int, code: int) -> None:
     def heed_signals() -> None:  # whatever the runner of these tests ignores
@@ -164,7 +159,6 @@ def assert_gone(folder: Path) -> None:
     assert [each.info for each in found if str(folder) in str(each.info)] == []
 
 
-@pytest.mark.full
 def test_up_takes_settings_and_ids_and_reset_keeps_them(tmp_path: Path, port: int) -> None:
     ports = [f"--{kind}-port={port + step}" for step, kind in enumerate(("broker", "controller", "kafka", "http"))]
     up = " ".join([sample("suite-up", {"\\\n": ""}).strip(), "--controllers=1", *ports])

@@ -14,8 +14,6 @@ from klamm.client import Admin, Consumer, Producer
 from klamm.proto.errors import CommitFailedError
 from klamm.testing import DeliveryError, Kit, ProgramError
 
-pytestmark = pytest.mark.integration
-
 SHOP = Path(__file__).resolve().parents[3] / "examples" / "shop"
 
 CASES = """
@@ -187,7 +185,6 @@ def run_pytest(*arguments: object, cwd: Path, **variables: str) -> str:
     return run(sys.executable, "-m", "pytest", *options, *arguments, cwd=cwd, **variables).stdout
 
 
-@pytest.mark.full
 def test_the_shop_passes_its_tests() -> None:
     assert "3 passed" in run_pytest("--klamm-explore-seconds", "0", cwd=SHOP)
 
@@ -196,7 +193,6 @@ def test_the_shop_fails_with_a_planted_bug() -> None:
     assert "has 2 charges" in run_pytest("-k", "crash_before", cwd=SHOP, SHOP_BUG="double_charge")
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("bug", "cause"), [("retry_from_memory", ".kill("), ("no_fencing", ".second_copy("), ("highest_id", "partition=")]
 )
@@ -205,7 +201,6 @@ def test_the_explorer_finds_a_planted_bug(bug: str, cause: str) -> None:
     assert cause in output.partition("Smallest cause:\n")[2].partition("With it")[0], output
 
 
-@pytest.mark.full
 def test_workers_share_a_plan_and_the_next_search_resumes(tmp_path: Path) -> None:
     (tmp_path / "test_shared.py").write_text(SHARED)
     command = (sys.executable, "-m", "pytest", "-p", "klamm.testing.pytest_plugin", "-p", "xdist.plugin")
@@ -214,7 +209,6 @@ def test_workers_share_a_plan_and_the_next_search_resumes(tmp_path: Path) -> Non
     assert "with earlier searches, 4 (100%)" in run(*command, "--klamm-brokers", "1", cwd=tmp_path).stdout
 
 
-@pytest.mark.full
 def test_check_lists_each_cause(tmp_path: Path) -> None:
     (tmp_path / "producer.py").write_text(PRODUCER)
     options = "--brokers 1 --env BROKERS --topic invoices --seeds 0 --only lose_response --only error"
@@ -223,7 +217,6 @@ def test_check_lists_each_cause(tmp_path: Path) -> None:
     assert first.returncode == 3 and first.stdout.count("Smallest cause:") == 2, first
 
 
-@pytest.mark.full
 def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_path: Path) -> None:
     (tmp_path / "test_cases.py").write_text(CASES)
     output = run_pytest("-rN", cwd=tmp_path)  # where CI is set, the summary would repeat each message in full
@@ -234,7 +227,6 @@ def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_pat
     assert output.count("MODULE ENDED") == 1 and "3 failed, 1 passed, 1 error" in output
 
 
-@pytest.mark.full
 def test_a_surplus_is_excused_but_no_loss(tmp_path: Path) -> None:
     (tmp_path / "test_losses.py").write_text(LOSSES)
     output = run_pytest("-rN", cwd=tmp_path)
@@ -247,7 +239,6 @@ def test_a_surplus_is_excused_but_no_loss(tmp_path: Path) -> None:
     assert output.count("Smallest cause:\n      ") == 8 and "order 3 has no mail" in output, output
 
 
-@pytest.mark.full
 def test_check_prints_the_cause_as_a_command(tmp_path: Path) -> None:
     (tmp_path / "producer.py").write_text(PRODUCER)
     own = {"klamm check": "klamm check --brokers 1 --env BROKERS", "go test -count=1 ./...": "python producer.py"}
@@ -300,6 +291,7 @@ def test_a_lost_broker_loses_what_only_it_has_acknowledged(klamm: Kit) -> None:
     assert topic.records() == []
 
 
+@pytest.mark.job("main-paths")
 def test_an_eviction_makes_the_held_commit_fail(klamm: Kit) -> None:
     klamm.topic("orders", partitions=1).seed([1])
     fault = klamm.on("OffsetCommit").evict()

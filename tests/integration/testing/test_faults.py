@@ -21,7 +21,7 @@ from klamm.deploy.control.server import ControlServer
 from klamm.testing import Action, FaultRule, Kit, Selector, WaitTimeoutError
 
 pytest_plugins = ["pytester"]
-pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings("duplicate_records", "weak_acks")]
+pytestmark = pytest.mark.klamm_allow_warnings("duplicate_records", "weak_acks")
 
 
 def producer_of(klamm: Kit, **settings: object) -> Any:
@@ -35,6 +35,7 @@ def send(producer: Any, *values: str, partition: int = 0) -> None:
         assert producer.flush(WAIT_S) == 0
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.parametrize(("is_idempotent", "stored"), [(False, ["a", "a"]), (True, ["a"])])
 def test_a_lost_response_doubles_a_record_unless_the_producer_is_idempotent(
     klamm: Kit, is_idempotent: bool, stored: list[str]

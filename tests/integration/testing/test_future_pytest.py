@@ -10,8 +10,6 @@ import _pytest
 import pytest
 from harness.sample_project import run_pytest
 
-pytestmark = pytest.mark.integration
-
 TESTS = """
 import pytest
 
@@ -26,7 +24,6 @@ def test_with_the_kit(klamm):
 """
 
 
-@pytest.mark.full(keep=1)
 @pytest.mark.parametrize("name", ["runtestprotocol", "_setupstate", "teardown_exact", "_report_sections", "_instance"])
 def test_only_the_explorer_fails_if_a_name_is_gone(tmp_path: Path, name: str) -> None:
     # `python -m pytest` imports the copy in its working directory.

@@ -15,8 +15,6 @@ from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.proto.errors import ClusterAuthorizationFailedError, InvalidRecordError, SaslAuthenticationFailedError
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 ORDERS = TopicPartition("orders", 0)
 
 

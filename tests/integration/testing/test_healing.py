@@ -7,8 +7,6 @@ from klamm.client import Admin, ConfigResource, Consumer, Producer
 from klamm.client.admin.security import ClientQuota
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 def changed_settings(admin: Admin) -> dict[str, str]:
     [entries] = admin.describe_configs([ConfigResource("BROKER", "2")]).values()

@@ -14,8 +14,6 @@ from harness.samples import sample
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.testing import DeliveryError, Kit
 
-pytestmark = pytest.mark.integration
-
 COMPLETE_TESTS = {
     "seed": sample("testing-seed"),
     "broker": sample("testing-broker"),
@@ -41,7 +39,6 @@ def test_a_test_of_the_pages_passes(klamm: Kit, code: str) -> None:
     assert klamm.unfired_faults() == []
 
 
-@pytest.mark.full
 @pytest.mark.klamm(bucket=True)
 def test_the_test_with_a_bucket_passes(klamm: Kit) -> None:
     test_a_test_of_the_pages_passes(klamm, sample("bucket-test"))
@@ -73,7 +70,6 @@ def test_the_checks_of_requests_and_results_hold_until_a_row_is_doubled(klamm: K
             exec(sample("explorer-checks"), {"klamm": klamm, "database": database})
 
 
-@pytest.mark.full
 def test_the_explorer_finds_the_duplicate(tmp_path: Path) -> None:
     write_files(tmp_path, sample("explorer-first"))
     output = run_pytest(tmp_path, "1 failed", "--klamm-brokers=1")

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
 from confluent_kafka import KafkaError, Producer
 from harness.waiting import WAIT_S
 from klamm.client import Admin
 from klamm.testing import Kit
-
-pytestmark = pytest.mark.integration
 
 
 def test_a_missing_topic_is_unknown_and_then_takes_records(klamm: Kit) -> None:

@@ -20,8 +20,6 @@ from klamm.deploy.machine.errors import ClusterStateError
 from klamm.proto.records.batch import parse_header
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 CLASSIC = {"group.protocol": "classic", "heartbeat.interval.ms": 100, "session.timeout.ms": 45_000}
 CONSUMER = {"group.protocol": "consumer"}
 STATIC = {**CLASSIC, "group.instance.id": "one"}
@@ -264,6 +262,7 @@ def test_offsets_expire_when_their_group_has_been_empty_for_a_week(klamm: Kit, r
 # --- logs ---
 
 
+@pytest.mark.job("main-paths")
 def test_retention_deletes_what_was_aged_and_not_what_came_later(klamm: Kit) -> None:
     orders = klamm.topic("orders", settings={"retention.ms": 3_600_000})
     by_size = klamm.topic("by-size", settings={"retention.ms": -1, "retention.bytes": 1_500, "segment.bytes": 2_000})
@@ -283,6 +282,7 @@ def test_retention_deletes_what_was_aged_and_not_what_came_later(klamm: Kit) -> 
     assert klamm.cluster.describe().healthy
 
 
+@pytest.mark.job("main-paths")
 def test_compaction_waits_for_its_lag_and_then_removes_tombstones_and_markers(klamm: Kit) -> None:
     orders = klamm.topic("orders", settings={"cleanup.policy": "compact", "min.compaction.lag.ms": 3_600_000})
     orders.seed(["1", "2"], key="kept")

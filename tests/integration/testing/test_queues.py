@@ -34,8 +34,6 @@ from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.testing import Kit, SeenRequest, WaitTimeoutError
 from klamm.testing.job_queue import Queue
 
-pytestmark = pytest.mark.integration
-
 PAGE_TESTS = {
     "first": sample("testing-queues-first"),
     "delay": sample("testing-queues-delay"),

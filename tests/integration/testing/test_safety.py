@@ -24,8 +24,6 @@ from klamm.deploy.machine.node_process import node_command
 from klamm.testing import Kit, LocalCluster, async_wait_until
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.integration
-
 CONTROLLERS = "controller.quorum.bootstrap.servers"
 
 

@@ -22,7 +22,6 @@ from klamm.schemas.registry_client import (
 from klamm.testing import Kit
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.integration
 
 ORDER = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}
 
@@ -78,14 +77,12 @@ def test_afterwards(klamm):
 """
 
 
-@pytest.mark.full
 def test_the_url_is_known_at_import_and_fixtures_keep_their_schemas(pytester: pytest.Pytester) -> None:
     pytester.makepyprojecttoml('[tool.pytest.ini_options]\nklamm_env = ["REGISTRY={registry_url}"]')
     pytester.makepyfile(SESSION)
     pytester.runpytest_subprocess("-p", "no:randomly", "--klamm-brokers=1").assert_outcomes(passed=3)
 
 
-@pytest.mark.full
 def test_the_first_connection_of_a_program_starts_the_registry() -> None:
     program = "import os, urllib.request as r; print(r.urlopen(os.environ['SCHEMA_REGISTRY_URL'] + '/subjects').read())"
     with Kit(brokers=1, spare=False) as klamm:
@@ -95,7 +92,6 @@ def test_the_first_connection_of_a_program_starts_the_registry() -> None:
         assert [(each.api, each.broker) for each in klamm.requests()] == [("ListSubjects", -1)]
 
 
-@pytest.mark.full
 def test_records_are_seeded_and_decoded_in_all_formats(klamm: Kit) -> None:
     schemas = {
         "avro": ORDER,
@@ -116,7 +112,6 @@ def test_records_are_seeded_and_decoded_in_all_formats(klamm: Kit) -> None:
     assert os.environ["SCHEMA_REGISTRY_URL"] == klamm.registry_url
 
 
-@pytest.mark.full
 def test_a_protobuf_class_is_a_schema(klamm: Kit) -> None:
     topic = klamm.topic("details")
     topic.seed([ErrorInfo(reason="late"), {"reason": "lost"}], schema=ErrorInfo)
@@ -124,7 +119,6 @@ def test_a_protobuf_class_is_a_schema(klamm: Kit) -> None:
     assert [each.decoded for each in topic.records()] == [{"reason": "late"}, {"reason": "lost"}, {"request_id": "7"}]
 
 
-@pytest.mark.full
 def test_a_reset_heals_and_cleans_the_registry_and_keeps_ids(klamm: Kit) -> None:
     registry = client_of(klamm)
     register(registry, "kept-value", "long")
@@ -154,7 +148,6 @@ def test_a_reset_heals_and_cleans_the_registry_and_keeps_ids(klamm: Kit) -> None
     assert registry.get("/subjects") == [] and registry.find("/config/kept-value") is None
 
 
-@pytest.mark.full
 def test_ids_of_schemas_with_references_stay_readable_after_a_reset(klamm: Kit) -> None:
     def register_chain(name: str, field: str, inner: str) -> int:
         schema = {"type": "record", "name": name, "fields": [{"name": field, "type": inner}]}
@@ -179,7 +172,6 @@ def test_ids_of_schemas_with_references_stay_readable_after_a_reset(klamm: Kit) 
     assert [registry.get(path, format="resolved") for path in paths] == before
 
 
-@pytest.mark.full
 def test_a_reset_removes_a_schema_with_a_default_of_the_wrong_type(klamm: Kit) -> None:
     registry = client_of(klamm)
     schema = {**ORDER, "fields": [{"name": "note", "type": "string", "default": None}]}
@@ -189,7 +181,6 @@ def test_a_reset_removes_a_schema_with_a_default_of_the_wrong_type(klamm: Kit) -
     assert registry.get("/subjects") == [] and json.loads(registry.get(f"/schemas/ids/{schema_id}")["schema"]) == schema
 
 
-@pytest.mark.full
 def test_a_kept_version_that_a_test_has_replaced_protects_no_later_one(klamm: Kit) -> None:
     registry = client_of(klamm)
     register(registry, "replaced", "int")
@@ -204,12 +195,10 @@ def test_a_kept_version_that_a_test_has_replaced_protects_no_later_one(klamm: Ki
     assert left == []
 
 
-@pytest.mark.full
 def test_async_code_can_await_the_url(klamm: Kit) -> None:
     assert asyncio.run(klamm.aio.registry_url()) == klamm.registry_url
 
 
-@pytest.mark.full
 def test_the_registry_survives_moved_time(klamm: Kit) -> None:
     registry = client_of(klamm)
     before = register(registry, "before", "int")
@@ -218,7 +207,6 @@ def test_the_registry_survives_moved_time(klamm: Kit) -> None:
     assert registry.get("/subjects") == ["after", "before"]
 
 
-@pytest.mark.full
 def test_faults_hit_requests_to_the_registry(klamm: Kit) -> None:
     registry = client_of(klamm)
     for_brokers = klamm.on(times=None).lose_request().optional()

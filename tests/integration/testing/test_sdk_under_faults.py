@@ -20,8 +20,6 @@ from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto import errors
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
-
 TRIES_ALL = bool(os.environ.get("ALL_FAULTS"))
 ORDERS = TopicPartition("orders", 0)
 ACTIONS = {

@@ -25,8 +25,6 @@ from klamm.deploy.machine.reaper import processes_with_token
 from klamm.deploy.owned_cluster import OwnedCluster
 from klamm.deploy.spare_cluster import VARIABLE, SpareCluster
 
-pytestmark = pytest.mark.integration
-
 OWNER = """
 import os, sys
 from klamm.deploy.local import LocalCluster

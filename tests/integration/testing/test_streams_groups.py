@@ -22,7 +22,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.testing import Kit
 
 # Each request has a connection of its own, and the members are left to the cleaning.
-pytestmark = [pytest.mark.integration, pytest.mark.klamm_allow_warnings("no_leave_group")]
+pytestmark = pytest.mark.klamm_allow_warnings("no_leave_group")
 
 PART = {"subtopology_id": "0", "source_topics": ["words"], "state_changelog_topics": [{"name": "count-changelog"}]}
 
@@ -80,6 +80,7 @@ def thread(klamm: Kit) -> StreamThread:
     return started
 
 
+@pytest.mark.job("main-paths")
 def test_the_kit_waits_for_a_streams_group_and_disturbs_it(klamm: Kit, thread: StreamThread) -> None:
     group = klamm.group("count")
     [member] = group.wait_stable(1)

@@ -7,7 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 from harness.waiting import COMMAND_TIMEOUT_S
 
 TESTS = Path(__file__).parents[2]
@@ -21,8 +20,6 @@ def test_each_task_takes_less_than_ten_lines() -> None:
     assert [each.name for each in tests if each.end_lineno - each.lineno + 1 >= 10] == []
 
 
-@pytest.mark.full
-@pytest.mark.integration
 def test_some_tasks_work() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "campaigns.kit_tasks.rounds", "-k", CHOSEN, str(TASKS)]
     done = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S)

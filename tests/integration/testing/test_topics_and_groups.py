@@ -13,8 +13,6 @@ from harness.waiting import WAIT_MS
 from klamm.client import Admin, Consumer, KafkaError, OffsetAndMetadata, Producer, TopicPartition
 from klamm.testing import Kit, WaitTimeoutError
 
-pytestmark = pytest.mark.integration
-
 
 def consumer_of(*topics: str, group: str = "billing", **arguments: object) -> Consumer:
     """It finds the cluster through the environment."""
@@ -22,6 +20,7 @@ def consumer_of(*topics: str, group: str = "billing", **arguments: object) -> Co
     return Consumer(*topics, group_id=group, consumer_timeout_ms=WAIT_MS, **{**defaults, **arguments})
 
 
+@pytest.mark.job("main-paths")
 def test_what_is_seeded_is_read(klamm: Kit) -> None:
     assert os.environ["KAFKA_BOOTSTRAP_SERVERS"] == klamm.bootstrap_servers
     orders = klamm.topic("orders", partitions=3)

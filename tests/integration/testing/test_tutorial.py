@@ -7,11 +7,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 from harness.sample_project import assert_shows, run_pytest, write_files
 from harness.samples import sample
-
-pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 def apply(diff: str, file: Path) -> None:

@@ -23,8 +23,6 @@ from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
@@ -108,7 +106,6 @@ def test_the_page_doubles_a_record_of_kcat(folder: Path, kit: Kit) -> None:
         follow(folder, sample("shell-after"))
 
 
-@pytest.mark.full
 def test_the_page_crashes_a_program_before_its_commit(folder: Path, kit: Kit, tmp_path: Path) -> None:
     write_files(tmp_path, sample("tutorial-service"))
     kit.topic("orders").seed([{"id": 1}])

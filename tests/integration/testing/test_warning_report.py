@@ -7,7 +7,6 @@ from harness.sample_project import assert_shows
 from harness.samples import sample
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.integration
 
 TESTS = """
 import pytest

@@ -39,7 +39,7 @@ async def restart(it: Tiered, node: BrokerNode) -> None:
     await asyncio.sleep(10)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_the_brokers_agree_on_one_marker_and_an_idle_cluster_puts_nothing() -> None:
     async def scenario(it: Tiered) -> None:
         for _ in range(300):
@@ -54,7 +54,7 @@ def test_the_brokers_agree_on_one_marker_and_an_idle_cluster_puts_nothing() -> N
 
 
 @pytest.mark.parametrize("verb", ["put", "read", "list", "delete"])
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_broker_starts_without_a_right_and_names_it(verb: str) -> None:
     def deny(kind: str, key: str) -> None:
         if kind == verb.replace("read", "get"):
@@ -83,7 +83,7 @@ def test_an_outage_is_reported_within_ten_seconds_and_ends_by_itself(fault: str,
     with_topic(scenario, brokers=1)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_objects_that_cannot_be_read_are_reported_although_the_marker_can() -> None:
     def deny(kind: str, key: str) -> None:
         if kind == "get" and "/logs/" in key:
@@ -117,7 +117,7 @@ def test_a_broker_with_another_bucket_leaves_it_alone_and_takes_no_object_for_mi
     with_topic(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_an_emptied_bucket_is_an_outage_until_its_objects_are_back() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
@@ -134,7 +134,7 @@ def test_an_emptied_bucket_is_an_outage_until_its_objects_are_back() -> None:
     with_topic(scenario, brokers=1)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_broker_without_a_bucket_is_reported_while_the_cluster_needs_one() -> None:
     async def scenario(it: Tiered) -> None:
         del it.world.broker_properties["remote.log.storage.url"]
@@ -148,7 +148,7 @@ def test_a_broker_without_a_bucket_is_reported_while_the_cluster_needs_one() -> 
     with_topic(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_no_client_can_change_the_bucket() -> None:
     async def scenario(it: Tiered) -> None:
         settings = {"url": "file:///other", "endpoint": "https://other", "system.enable": "false", "allow.http": "true"}

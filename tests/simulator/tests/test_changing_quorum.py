@@ -12,7 +12,7 @@ from simulator.worlds.quorum import SEEDS_A_TEST, seeds
 SEEDS = 100
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("block", range(SEEDS // SEEDS_A_TEST))
 def test_random_faults_and_changes(block: int) -> None:
     for seed in seeds(block):

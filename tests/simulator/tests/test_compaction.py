@@ -135,7 +135,7 @@ class CompactionRun(Run):
 
 
 @pytest.mark.rules("2", "3", "17")
-@pytest.mark.full(keep=2)
+@pytest.mark.job("long", keep=2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_replicas_agree_although_every_broker_compacts_for_itself(seed: int) -> None:
     runs: list[CompactionRun] = []

@@ -7,7 +7,7 @@ from simulator.worlds.consumer_group import play
 
 
 @pytest.mark.rules("22")
-@pytest.mark.full(keep=4)
+@pytest.mark.job("long", keep=4)
 @pytest.mark.parametrize("seed", range(24))
 def test_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes(seed: int) -> None:
     play(seed)

@@ -125,7 +125,7 @@ def test_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> None:
 
 
 @pytest.mark.rules("48")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("start", [24, 5 * 2**31, 2**40])
 def test_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
     async def story(copy: Copy) -> None:

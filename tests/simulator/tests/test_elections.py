@@ -17,8 +17,6 @@ from simulator.oracles.sight import problems_of, replicas
 from simulator.run import run_script
 from simulator.worlds.cluster import BrokerNode, ClusterWorld
 
-pytestmark = pytest.mark.slow
-
 GRACE_S = 2.0
 SETTINGS = {
     "broker.session.timeout.ms": "1000",

@@ -103,7 +103,7 @@ async def reset_links(world: ClusterWorld, broker: BrokerNode) -> None:
 
 
 def slow(*faults: Any) -> list[Any]:
-    return [pytest.param(fault, marks=pytest.mark.full) for fault in faults]
+    return [pytest.param(fault, marks=pytest.mark.job("queues")) for fault in faults]
 
 
 @pytest.mark.rules("S9")
@@ -170,7 +170,7 @@ def test_an_accept_during_an_election_is_stored_by_the_new_leader(fault: Any) ->
     run(test)
 
 
-@pytest.mark.full
+@pytest.mark.job("queues")
 def test_jobs_keep_coming_while_a_follower_has_a_slow_link() -> None:
     """It stays in sync, so each write of the coordinator takes longer than the shortest lease."""
 

@@ -17,7 +17,7 @@ def test_nothing_fails_where_nothing_happens() -> None:
     assert {owned.consumer for owned in ledger.owned if owned.generation > 0} == {"member-0", "member-1"}
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_rules_hold_while_everything_fails(seed: int) -> None:
     play(seed)

@@ -9,7 +9,7 @@ HISTORIES = 50
 
 
 @pytest.mark.rules("2", "3", "4")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("first", range(0, 600, HISTORIES))
 def test_replicas_agree_whoever_leads_and_whatever_was_deleted(first: int) -> None:
     for seed in range(first, first + HISTORIES):

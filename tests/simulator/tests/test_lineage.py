@@ -54,7 +54,7 @@ async def restore_beside(cluster: Cluster) -> Cluster:
 
 
 @pytest.mark.rules("B13")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("first_try", ["too late", "too early"])
 def test_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
@@ -77,7 +77,7 @@ def test_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: p
 
 
 @pytest.mark.rules("B13")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("then", ["nothing", "the original is replaced", "the copy is replaced"])
 def test_history_stays_for_as_long_as_a_restored_cluster_needs_it(then: str) -> None:
     async def scenario(original: Cluster) -> None:
@@ -108,7 +108,7 @@ def test_history_stays_for_as_long_as_a_restored_cluster_needs_it(then: str) -> 
     run(scenario, retention_ms=0)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_the_first_cluster_can_be_taken_over_after_two_restores() -> None:
     async def scenario(first: Cluster) -> None:
         await write_history(first)
@@ -155,7 +155,7 @@ def test_a_cluster_that_wakes_after_a_take_over_refuses_writes_and_leaves_the_bu
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
     async def scenario(first: Cluster) -> None:
         await write_history(first)

@@ -36,7 +36,7 @@ def claims_a_state(cluster: Cluster) -> bool:
 
 
 @pytest.mark.rules("B11")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("loss", ["one object", "cut short", "all objects", "a tail", "the round"])
 def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.tiering._SCRUB_MS", 10**9)  # it would find the loss by chance
@@ -92,7 +92,7 @@ def test_no_state_is_claimed_until_an_emptied_bucket_is_filled_again() -> None:
     run(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 @pytest.mark.parametrize("remedy", ["put back", "trim"])
 def test_lost_history_fails_the_status_and_the_check_until_the_operator_acts(remedy: str) -> None:
     async def scenario(cluster: Cluster) -> None:
@@ -139,7 +139,7 @@ def test_the_check_writes_nothing_and_does_not_settle_for_an_older_round() -> No
 
 
 @pytest.mark.rules("B6")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("afterwards", ["idle", "restart", "no longer compacted", "tiered"])
 def test_an_erased_value_leaves_the_bucket_within_twice_the_retention(
     afterwards: str, monkeypatch: pytest.MonkeyPatch

@@ -7,18 +7,18 @@ from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.worlds.power_failure import play
 
-pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+pytestmark = pytest.mark.interpreted
 
 
 @pytest.mark.rules("47")
-@pytest.mark.full(keep=2)
+@pytest.mark.job("long", keep=2)
 @pytest.mark.parametrize("seed", range(30))
 def test_nothing_is_given_out_twice(seed: int) -> None:
     play(seed)
 
 
 @pytest.mark.rules("37")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_a_cluster_goes_on_without_a_dead_machine_and_keeps_its_records(seed: int) -> None:
     outcome = run_plan(draw_mixed(seed, ("blackout",)))

@@ -192,7 +192,7 @@ def test_transactions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
 
 
 @pytest.mark.rules("32", "33", "34", "35")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("tools", keep=1)
 @pytest.mark.parametrize(
     "faults",
     [

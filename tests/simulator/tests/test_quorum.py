@@ -8,7 +8,7 @@ from simulator.worlds.quorum import SEEDS_A_TEST, QuorumWorld, play, seeds
 SEEDS = 300
 
 
-@pytest.mark.full(keep=2)
+@pytest.mark.job("long", keep=2)
 @pytest.mark.parametrize("block", range(SEEDS // SEEDS_A_TEST))
 def test_random_faults(block: int) -> None:
     for seed in seeds(block):

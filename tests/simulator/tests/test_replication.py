@@ -15,7 +15,7 @@ SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "60"))) if ONE_SEED is None else
 
 
 @pytest.mark.rules("1", "2", "3", "4", "5", "6", "7", "8", "9", "12", "13", "17")
-@pytest.mark.full(keep=8)
+@pytest.mark.job("long", keep=8)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_replicated_records_survive_random_faults(seed: int) -> None:
     play(seed)

@@ -123,7 +123,7 @@ def test_a_restore_that_has_skipped_damage_does_not_resume_after_a_repair(tmp_pa
         run(tmp_path, test)
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("why", ["fewer", "more", "other"])
 def test_a_topic_with_other_records_is_left_alone(why: str, tmp_path: Path) -> None:
     async def test(me: Operator) -> None:
@@ -164,7 +164,7 @@ def test_an_empty_topic_is_filled_unless_a_producer_is_quicker(
     run(tmp_path, test)
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize(("named", "codec"), [("producer", "gzip"), ("uncompressed", "none"), ("lz4", "lz4")])
 def test_batches_suit_the_topic_and_a_partial_append_is_completed(
     named: str, codec: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

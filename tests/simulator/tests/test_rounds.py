@@ -37,7 +37,7 @@ from simulator.worlds.tiered_topic import TIERED, T
 
 
 @pytest.mark.rules("B13", "B14")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", (6, *range(6), 7))
 def test_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
     play(seed)
@@ -74,7 +74,7 @@ def test_a_round_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_clust
     run(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_partition_without_a_leader_is_named_until_rounds_go_on() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(on=2)
@@ -86,7 +86,7 @@ def test_a_partition_without_a_leader_is_named_until_rounds_go_on() -> None:
     run(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_commits_go_on_when_the_broker_that_holds_them_is_paused() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(on=2)
@@ -134,7 +134,7 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_tail() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(on=2)
@@ -150,7 +150,7 @@ def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_
     run(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_long_backlog_is_uploaded_as_objects_in_spite_of_a_copy_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
 
@@ -164,7 +164,7 @@ def test_a_long_backlog_is_uploaded_as_objects_in_spite_of_a_copy_lag(monkeypatc
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 15_000)
 
@@ -216,7 +216,7 @@ def test_a_failed_restore_keeps_the_broker_from_starting_and_can_be_repeated() -
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_damaged_round_is_named_and_the_one_before_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
 
@@ -233,7 +233,7 @@ def test_a_damaged_round_is_named_and_the_one_before_is_restored(monkeypatch: py
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_after_both() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(TIERED)
@@ -273,7 +273,7 @@ def test_a_cluster_that_has_run_since_the_restore_or_has_an_owner_is_not_taken_o
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_the_retention_of_the_old_files_outlasts_them() -> None:
     async def scenario(it: Cluster) -> None:
         it.world.broker_properties["log.retention.ms"] = "-1"
@@ -288,7 +288,7 @@ def test_the_retention_of_the_old_files_outlasts_them() -> None:
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
     async def scenario(it: Cluster) -> None:
         for name in ("t", "damaged"):
@@ -312,7 +312,7 @@ def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
     run(scenario, retention_ms=0)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_rounds_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(it: Cluster) -> None:
         for broker_id in (1, 2):
@@ -328,7 +328,7 @@ def test_rounds_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.Mon
     run(scenario, brokers=2)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 30_000)
@@ -350,7 +350,7 @@ def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(mon
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create()
@@ -364,7 +364,7 @@ def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
 
 
 @pytest.mark.rules("B14")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("lost_id", [1, 3], ids=["the broker that makes the rounds", "another broker"])
 def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id: int) -> None:
     async def scenario(it: Cluster) -> None:
@@ -439,7 +439,7 @@ def obstructed(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 
 @pytest.mark.rules("B14")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("held_topic", ["t", "dlq.t"], ids=["the ladder", "the dead letters"])
 def test_a_job_runs_again_if_its_copy_is_held_back(
     held_topic: str, obstructed: set[str], monkeypatch: pytest.MonkeyPatch
@@ -473,7 +473,7 @@ def test_a_job_runs_again_if_its_copy_is_held_back(
     run(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 @pytest.mark.parametrize("retention_ms", [0, 25_000])
 def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
     retention_ms: int, obstructed: set[str], capsys: pytest.CaptureFixture[str]
@@ -501,7 +501,7 @@ def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
     run(scenario, retention_ms=retention_ms)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_missed(
     obstructed: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -530,7 +530,7 @@ def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_misse
     run(scenario, brokers=2, retention_ms=0)
 
 
-@pytest.mark.full
+@pytest.mark.job("recovery")
 @pytest.mark.parametrize(
     ("topic", "reason"),
     [

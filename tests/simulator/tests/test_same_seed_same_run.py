@@ -62,7 +62,7 @@ def first_trace(seed: int) -> str:
     return trace_of_plan(seed)
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_two_runs_of_a_seed_are_the_same(seed: int) -> None:
     first = first_trace(seed)
@@ -70,7 +70,7 @@ def test_two_runs_of_a_seed_are_the_same(seed: int) -> None:
     assert elsewhere("trace_of_plan", seed) == first
 
 
-@pytest.mark.full
+@pytest.mark.job("tools")
 def test_so_are_runs_of_kafka_clients() -> None:
     first = trace_of_kafka_clients(7)
     assert trace_of_kafka_clients(7) == first
@@ -84,6 +84,6 @@ def test_so_are_histories_of_transactions_on_a_busy_machine(monkeypatch: pytest.
     assert [play(seed).story for seed in HISTORIES] == first
 
 
-@pytest.mark.full
+@pytest.mark.job("tools")
 def test_another_seed_is_another_run() -> None:
     assert first_trace(SEEDS[0]).split()[0] != first_trace(SEEDS[1]).split()[0]

@@ -35,7 +35,7 @@ def test_everything_is_committed_although_the_links_of_clients_are_slow_too(roun
 
 
 @pytest.mark.rules("32", "33", "34", "35")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("cluster", keep=1)
 @pytest.mark.parametrize("round_trip_ms", SLOW_LINK_SETTINGS)
 def test_a_cluster_makes_progress_on_slow_links(round_trip_ms: int) -> None:
     outcome = run_plan(with_slow_links(draw(1, ("quorum", "kills")), round_trip_ms))

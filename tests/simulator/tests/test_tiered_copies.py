@@ -12,7 +12,7 @@ from simulator.worlds.tiered_topic import TIERED, T, Tiered, with_topic
 
 
 @pytest.mark.rules("48")
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_a_tiered_copy_keeps_its_history_in_the_bucket(seed: int) -> None:
     play(seed)

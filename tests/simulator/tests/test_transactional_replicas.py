@@ -12,7 +12,7 @@ SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "12"))) if ONE_SEED is None else
 
 
 @pytest.mark.rules("T3", "T4", "T9", "T10", "T12", "T17", "T18")
-@pytest.mark.full(keep=3)
+@pytest.mark.job("long", keep=3)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_transactions_on_replicas_survive_random_faults(seed: int) -> None:
     play(seed)

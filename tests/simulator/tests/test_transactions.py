@@ -15,7 +15,7 @@ SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "40"))) if ONE_SEED is None else
 
 
 @pytest.mark.rules("23")
-@pytest.mark.full(keep=8)
+@pytest.mark.job("long", keep=8)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved(seed: int) -> None:
     world = play(seed)

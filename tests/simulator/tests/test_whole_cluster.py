@@ -21,7 +21,7 @@ from simulator.worlds.table import WORLDS, World
 SEEDS = (*range(7), 36)  # with a throttle for replication
 
 
-@pytest.mark.full(keep=2)
+@pytest.mark.job("long", keep=2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_rule_holds_while_everything_fails(seed: int) -> None:
     outcome = run_plan(draw(seed))
@@ -30,7 +30,7 @@ def test_every_rule_holds_while_everything_fails(seed: int) -> None:
     assert outcome.acked
 
 
-@pytest.mark.full
+@pytest.mark.job("tools")
 @pytest.mark.interpreted
 def test_the_command_runs_seeds_in_worker_processes() -> None:
     tests = Path(__file__).parents[2]

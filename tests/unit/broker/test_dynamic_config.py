@@ -130,7 +130,7 @@ def test_each_part_gets_its_value_and_one_bad_value_stops_no_other(
     assert sum("have no effect on this broker: num.io.threads" in each for each in caplog.messages) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_key_store_is_checked_exchanged_and_read_again(tmp_path: Path) -> None:
     first, second, third = (CertificateAuthority.create(name, time.time()) for name in "123")
     old, new = tmp_path / "old.pem", tmp_path / "new.pem"

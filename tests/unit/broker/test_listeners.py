@@ -291,7 +291,7 @@ def test_a_mechanism_that_cannot_work_is_closed(mechanisms: str, more: str, left
         config(f"{lines}config.strict.enable=true")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("lines", "words"),
     [
@@ -307,7 +307,7 @@ def test_tls_that_cannot_work_asks_for_a_certificate_that_nobody_has(lines: str,
     assert words in "".join(config(lines).remarks)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_listener_starts_with_expired_certificates_but_takes_no_more_of_them(tmp_path: Path) -> None:
     (store := tmp_path / "old.pem").write_bytes(CertificateAuthority.create("Old", 1e9, days=1).key_store)
     tls = listeners(f"{TLS}ssl.keystore.location={store}\nssl.truststore.location={store}")["KAFKA"].security.tls

@@ -128,7 +128,7 @@ def test_a_port_is_in_use(folder: Path, taken: int, listeners: str) -> None:
     asyncio.run(refused(folder, KafkaError, f"cannot listen on 127.0.0.1:{taken}", listeners=listeners.format(taken)))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("kind", ["lockf", "flock"])
 def test_another_process_has_the_folder(folder: Path, kind: str) -> None:
     code = "import fcntl, sys; f = open(sys.argv[1], 'r+'); fcntl.{}(f, fcntl.LOCK_EX); print(flush=True); input()"

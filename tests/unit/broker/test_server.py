@@ -169,7 +169,7 @@ def test_a_broker_that_fails_while_it_stops_was_not_stopped_cleanly(tmp_path: Pa
     assert isinstance(server.failure, KafkaStorageError)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("port_in_use", [True, False])
 def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(tmp_path: Path, port_in_use: bool) -> None:
     """If a port is taken, or no controller answers, the log stays as it was. After an unclean stop the next start would

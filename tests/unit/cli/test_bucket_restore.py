@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from harness.klamm_command import run_klamm
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @pytest.mark.parametrize("option", ["--at", "--broker"])

@@ -10,7 +10,7 @@ from klamm.cluster.settings.node_network_keys import network_with_certificates
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import NodeRole
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def certs(folder: Path, *arguments: str, code: int = 0) -> str:

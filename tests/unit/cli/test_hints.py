@@ -3,7 +3,7 @@
 import pytest
 from harness.klamm_command import run_klamm
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def error_of(line: str) -> str:

@@ -54,7 +54,7 @@ def test_wrong_usage_is_explained(arguments: str, message: str) -> None:
     assert message in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("command", "text", "code", "message"),
     [

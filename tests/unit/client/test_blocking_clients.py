@@ -154,7 +154,7 @@ def test_who_awaited_on_an_event_loop_that_is_closed_holds_no_other_up(cluster: 
         assert [future.get(10).offset for future in futures] == [0, 1]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_producer_that_a_function_made_and_forgot_is_flushed_at_the_end(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,7 +171,7 @@ def test_a_producer_that_a_function_made_and_forgot_is_flushed_at_the_end(
     assert future.succeeded()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_consumer_that_a_function_made_and_forgot_leaves_its_group(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +211,7 @@ def test_many_threads_may_send(cluster: FakeCluster) -> None:
         assert mine == [b"%d:%d" % (name, number) for number in range(500)]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_get_gives_up_in_time_and_the_record_goes_on(cluster: FakeCluster) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         producer.partitions_for("orders")
@@ -312,7 +312,7 @@ def test_a_loop_in_which_the_consumer_is_closed_ends(cluster: FakeCluster) -> No
     assert found == [0, 1, 2]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_client_made_before_a_fork_says_so_in_the_child() -> None:
     program = (
         "import os\n"
@@ -332,7 +332,7 @@ def test_a_client_made_before_a_fork_says_so_in_the_child() -> None:
     assert output.count("was created before a fork; create clients only after the fork") == 3
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_future_from_before_a_fork_says_so_in_the_child(cluster: FakeCluster) -> None:
     program = (
         "import os, signal\n"
@@ -352,7 +352,7 @@ def test_a_future_from_before_a_fork_says_so_in_the_child(cluster: FakeCluster) 
     assert output.count("IllegalStateError this client was created before a fork") == 2
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_client_made_in_the_child_says_so_where_the_parent_is_connected(cluster: FakeCluster) -> None:
     program = (
         "import os, signal\n"
@@ -370,7 +370,7 @@ def test_a_client_made_in_the_child_says_so_where_the_parent_is_connected(cluste
     assert "IllegalStateError" in output and "close the consumer with client_id='klamm'" in output
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_child_that_drops_a_producer_which_the_parent_has_closed_goes_on(cluster: FakeCluster) -> None:
     # When gRPC closes its last channel it waits for its thread, which exists only in the parent process.
     program = (
@@ -407,13 +407,13 @@ def test_kafka_pythons_names() -> None:
     assert KafkaConsumer is Consumer
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_importing_the_sdk_does_not_import_grpc() -> None:
     program = "import sys, klamm.client; sys.exit('grpc' in sys.modules or 'rich' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False, timeout=60).returncode == 0
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("last_words", ["", "import os; os._exit(0) if os.fork() else None"])
 def test_a_program_that_forgets_to_close_still_ends(tmp_path: Path, last_words: str) -> None:
     program = (

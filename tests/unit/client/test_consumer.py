@@ -146,7 +146,7 @@ def test_a_seek_holds_while_the_offset_to_begin_at_is_looked_up(turns: int) -> N
     run(body, records=100, auto_offset_reset="latest", max_partition_fetch_bytes=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_answer_to_a_fetch_of_an_earlier_assignment_is_late() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
@@ -183,7 +183,7 @@ def test_position_follows_the_iteration_record_by_record() -> None:
     run(body, "orders", records=100)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_iteration_ends_after_consumer_timeout_ms() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await until(lambda: consumer._core.fetched.has_data())  # connecting may take longer than that
@@ -192,7 +192,7 @@ def test_iteration_ends_after_consumer_timeout_ms() -> None:
     run(body, "orders", records=10, consumer_timeout_ms=200)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_pause_and_resume() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         one = TopicPartition("orders", 1)
@@ -206,7 +206,7 @@ def test_pause_and_resume() -> None:
     run(body, "orders", partitions=2, records=20)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found = []
@@ -282,7 +282,7 @@ def test_offsets_by_name_and_by_time() -> None:
     run(body, partitions=2, records=20)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_missing_topic_is_logged_once_and_read_when_it_is_there(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -320,7 +320,7 @@ def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
     run(body, records=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_neither_lost_nor_doubled_while_leaders_move_and_die() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found: list[ConsumerRecord] = []
@@ -350,7 +350,7 @@ def test_neither_lost_nor_doubled_while_leaders_move_and_die() -> None:
     run(body, "orders", partitions=3)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_hung_leader_is_left_once_another_leads() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert len(await read(consumer, 10)) == 10
@@ -570,7 +570,7 @@ def test_a_topic_and_partitions_that_appear_later_are_read_from_their_beginning(
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_pattern_finds_a_topic_that_is_made_later() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.subscribe(pattern="late")
@@ -606,7 +606,7 @@ def test_a_seek_to_the_beginning_does_not_wait_for_a_partition_without_a_leader(
     run(body, records=3)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_partition_without_a_leader_is_asked_for_ever_more_seldom_though_others_are_read() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.create_topic("other")
@@ -646,7 +646,7 @@ def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -
     run(body, records=1, value_deserializer=refuse_eight, max_poll_records=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("refused_first", [True, False])
 def test_a_deserializer_error_is_raised_though_another_partition_has_more(refused_first: bool) -> None:
     def refuse_5000(value: bytes) -> int:

@@ -32,7 +32,7 @@ from klamm.proto.errors import (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "sticky", "cooperative-sticky"])
 def test_two_share_and_one_takes_over_where_the_other_left_off(strategy: str) -> None:
     async def body(world: World) -> None:
@@ -56,7 +56,7 @@ def test_two_share_and_one_takes_over_where_the_other_left_off(strategy: str) ->
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_restart_goes_on_at_the_committed_offset_and_a_new_group_reads_everything() -> None:
     async def body(world: World) -> None:
         first = await world.consumer("orders")
@@ -92,7 +92,7 @@ def test_auto_commit_covers_what_poll_gave_out_before_and_no_more() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_auto_commit_never_comes_after_a_newer_commit() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", auto_commit_interval_ms=0, max_poll_records=1)
@@ -147,7 +147,7 @@ def test_close_and_unsubscribe_commit_and_leave() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("away", ["killed", "paused"])
 def test_time_limits_hold_while_brokers_are_away(away: str) -> None:
     async def body(world: World) -> None:
@@ -217,7 +217,7 @@ def test_a_topic_that_is_gone_holds_no_commit_of_the_others_up() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("how", ["commit", "close"])
 def test_where_a_consumer_was_in_a_topic_is_not_committed_for_another_of_that_name(how: str) -> None:
     async def body(world: World) -> None:
@@ -276,7 +276,7 @@ def test_a_commit_of_everything_given_out_while_iterating_ends_before_the_record
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("iterates", [True, False])
 def test_records_behind_a_broken_off_iteration_come_next(iterates: bool) -> None:
     async def body(world: World) -> None:
@@ -293,7 +293,7 @@ def test_records_behind_a_broken_off_iteration_come_next(iterates: bool) -> None
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_iteration_broken_off_among_several_partitions_loses_none_of_their_records() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", consumer_timeout_ms=20_000, auto_commit_interval_ms=0)
@@ -319,7 +319,7 @@ def test_a_commit_that_nobody_awaits_is_carried_out_before_the_group_is_left() -
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_eager_listener_gets_all_partitions_at_each_rebalance() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -341,7 +341,7 @@ def test_an_eager_listener_gets_all_partitions_at_each_rebalance() -> None:
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_kip_429_a_cooperative_listener_gets_what_moves_and_the_rest_is_read_on() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -370,7 +370,7 @@ def test_kip_429_a_cooperative_listener_gets_what_moves_and_the_rest_is_read_on(
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_no_record_of_a_partition_is_given_out_after_it_was_revoked() -> None:
     async def body(world: World) -> None:
         class Committer(Listener):
@@ -457,7 +457,7 @@ def test_what_a_listener_raises_comes_out_of_poll_and_the_assignment_stands() ->
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_poll_that_is_cancelled_while_it_takes_up_leaves_nothing_undone() -> None:
     # As with asyncio.wait_for(consumer.getone(), ...): the listener is called again with the same partitions, and the
     # revoked ones go to their new owner.
@@ -502,7 +502,7 @@ def test_a_poll_that_is_cancelled_while_it_takes_up_leaves_nothing_undone() -> N
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("subscription", [{"topics": ["orders"]}, {"pattern": "orders"}])
 def test_polls_that_are_cancelled_soon_still_take_part_in_a_rebalance(subscription: dict[str, Any]) -> None:
     # As with asyncio.wait_for(consumer.getone(), 0.01): the steps before the member joins may take longer than that.
@@ -561,7 +561,7 @@ def test_a_listener_of_two_methods_hears_of_lost_partitions_as_of_revoked_ones()
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_who_does_not_poll_leaves_the_group_and_joins_again_with_the_next_poll() -> None:
     async def body(world: World) -> None:
         listener = Listener()
@@ -578,7 +578,7 @@ def test_who_does_not_poll_leaves_the_group_and_joins_again_with_the_next_poll()
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_long_poll_is_a_sign_of_life() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", max_poll_interval_ms=500)
@@ -609,7 +609,7 @@ def test_the_coordinator_moves_and_the_group_does_not_notice() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("call", ["FindCoordinator", "JoinGroup", "SyncGroup", "OffsetFetch"])
 @pytest.mark.parametrize(
     "error", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR]
@@ -623,7 +623,7 @@ def test_what_passes_is_waited_for(call: str, error: ErrorCode) -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_coordinator_that_hangs_is_left_for_the_one_that_follows_it() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")
@@ -640,7 +640,7 @@ def test_a_coordinator_that_hangs_is_left_for_the_one_that_follows_it() -> None:
 
 
 @pytest.mark.rules("16")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_commit_whose_outcome_is_not_known_is_tried_again() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")
@@ -686,7 +686,7 @@ def test_the_callback_of_a_failed_commit_gets_the_error() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("begun", [True, False])
 def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
     async def body(world: World) -> None:
@@ -706,7 +706,7 @@ def test_the_callback_of_a_cancelled_commit_gets_an_error(begun: bool) -> None:
 
 
 @pytest.mark.rules("21")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("error", [ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID])
 def test_a_commit_of_an_older_generation_fails_and_the_consumer_joins_again(error: ErrorCode) -> None:
     async def body(world: World) -> None:
@@ -739,7 +739,7 @@ def test_a_commit_during_a_rebalance_fails_and_may_be_tried_again_after_it() -> 
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_kip_345_a_static_member_comes_back_to_its_partitions_without_a_rebalance() -> None:
     async def body(world: World) -> None:
         one = await world.consumer("orders", group_instance_id="one")
@@ -821,7 +821,7 @@ def test_poll_raises_if_an_assignor_cannot_make_its_subscription() -> None:
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_topics_that_come_and_grow_are_noticed_and_patterns_followed() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer(metadata_max_age_ms=50)
@@ -840,7 +840,7 @@ def test_topics_that_come_and_grow_are_noticed_and_patterns_followed() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("who", ["its leader", "another"])
 def test_a_topic_that_comes_while_the_group_is_at_work_is_read_at_once(who: str) -> None:
     async def body(world: World) -> None:  # with the default metadata_max_age_ms, 5 minutes
@@ -873,7 +873,7 @@ def test_a_topic_that_grows_while_the_leader_syncs_is_not_missed() -> None:
     run(body, partitions=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("call", ["subscribe", "topics"])
 def test_a_leader_goes_on_watching_the_topics_of_the_others(call: str) -> None:
     async def body(world: World) -> None:

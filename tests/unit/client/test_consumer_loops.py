@@ -20,7 +20,7 @@ from harness.waiting import wait_for
 from klamm.client import AsyncConsumer, ConsumerRecord, TopicPartition, WakeupError
 from klamm.client.errors import ConsumerStoppedError
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @pytest.fixture

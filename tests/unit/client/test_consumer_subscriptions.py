@@ -12,7 +12,7 @@ from harness.sdk_consumers import FAST, P0, Listener, World, blocking, has, read
 from klamm.client import AsyncConsumer, IllegalStateError, NoOffsetForPartitionError, TopicPartition
 from klamm.client.consume.group import member
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 with_and_without_group = pytest.mark.parametrize("group_id", ["g", None])
 REFUNDS = TopicPartition("refunds", 0)
 

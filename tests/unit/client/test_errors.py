@@ -10,7 +10,7 @@ from klamm import client
 from klamm.client import errors
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("module", ["aiokafka.errors", "kafka.errors"])
 def test_each_error_code_has_the_names_of_the_other_client(module: str) -> None:
     expected = {

@@ -51,7 +51,7 @@ def iterated(consumer: Consumer) -> list[ConsumerRecord]:
     return [record for record in [next(consumer, None)] if record is not None]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("read", [polled, iterated])
 def test_what_was_taken_and_not_given_out_comes_again(
     cluster: FakeCluster, read: Callable[[Consumer], list[ConsumerRecord]]
@@ -89,7 +89,7 @@ def test_what_was_taken_and_not_given_out_comes_again(
         assert chance > 50
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("collects", [True, False])
 def test_the_garbage_collector_is_as_it_was_before_a_poll(cluster: FakeCluster, collects: bool) -> None:
     fill(cluster, 0, 4, batch=2)
@@ -199,7 +199,7 @@ class Unaddable(int):
         raise KeyboardInterrupt
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.interpreted
 @pytest.mark.parametrize("sent_before", [0, 2], ids=["a new batch", "an open batch"])
 @pytest.mark.parametrize("what", ["flush", "send", "get", "wait"])
@@ -312,7 +312,7 @@ def test_the_sender_is_notified_of_a_batch_before_a_signal_handler_may_add_to_it
         assert future.get(10).offset == 0
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.interpreted
 @pytest.mark.parametrize("strikes", [{1, 2}, {1, 3}, {2, 3}], ids=str)
 def test_two_signals_one_after_the_other_hold_nothing_up(cluster: FakeCluster, strikes: set[int]) -> None:
@@ -362,7 +362,7 @@ def test_nothing_is_added_to_a_batch_that_is_being_made_sound(
         assert cluster.partition("orders").values() == [b"before", b"after"]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.interpreted
 def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_core_that_takes_records(cluster: FakeCluster) -> None:
     chance = 0
@@ -418,7 +418,7 @@ def test_a_flush_that_was_broken_off_is_over(cluster: FakeCluster) -> None:
     assert chance > 10
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 def test_a_wait_that_was_broken_off_holds_nobody_up(cluster: FakeCluster) -> None:
     chance = 0
@@ -473,7 +473,7 @@ def copy(cluster: FakeCluster) -> Iterator[Copy]:
 
 
 @pytest.mark.rules("T36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 @pytest.mark.filterwarnings("ignore:Exception ignored in. <generator")  # interrupted while Python closes it
 def test_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctrl_c(

@@ -199,7 +199,7 @@ def test_kip_951_a_leader_hint_is_followed_at_once() -> None:
     run(body, retry_backoff_ms=HOUR_MS)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_dead_leader_is_replaced_as_soon_as_another_is_elected() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -214,7 +214,7 @@ def test_a_dead_leader_is_replaced_as_soon_as_another_is_elected() -> None:
     run(body, **PATIENT)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -230,7 +230,7 @@ def test_a_hung_leader_is_left_as_soon_as_another_is_elected() -> None:
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_records_keep_their_order_into_a_recreated_topic() -> None:
     # The new topic's leader accepts any first sequence: nothing may be sent there while an answer for the old topic is
     # due.
@@ -254,7 +254,7 @@ def test_records_keep_their_order_into_a_recreated_topic() -> None:
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_records_keep_their_order_into_a_new_epoch_of_the_same_broker() -> None:
     # The leader may have lost the producer id's state (an unclean election), and then refuses its old epoch. While an
     # answer for that epoch is due, nothing may be sent under the new one.
@@ -316,7 +316,7 @@ def test_kip_360_lost_acked_records_start_a_new_epoch_and_nothing_stops() -> Non
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batches_before_it() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         for number in range(2):
@@ -336,7 +336,7 @@ def test_what_an_earlier_leader_may_have_fails_if_a_later_leader_lacks_the_batch
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_what_an_earlier_leader_may_have_is_not_split() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await producer.send_and_wait("orders", b"0", partition=0)
@@ -386,7 +386,7 @@ def test_a_refusal_says_if_an_earlier_attempt_may_have_been_written() -> None:
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -405,7 +405,7 @@ def test_a_timed_out_batch_is_not_doubled_when_it_turns_up_late() -> None:
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_batch_without_an_answer_is_written_if_a_later_one_is() -> None:
     # If the result were an unknown outcome, the user would write the record a second time.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -654,7 +654,7 @@ def test_a_small_max_request_size_holds_for_small_records() -> None:
     run(body, max_request_size=1000)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_full_buffer_holds_the_sender_back_and_then_fails() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await producer._core.wait_for_topic("orders", 10_000)
@@ -669,7 +669,7 @@ def test_a_full_buffer_holds_the_sender_back_and_then_fails() -> None:
     run(body, buffer_memory=5_000, max_block_ms=100)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_full_buffer_holds_the_sender_back_no_longer_than_max_block_ms_while_brokers_are_away() -> None:
     # Each failed connection wakes the sender.
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -693,7 +693,7 @@ def test_back_pressure_lets_go_when_memory_is_free() -> None:
     run(body, buffer_memory=300)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_unknown_topic_ends_with_what_was_wrong() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         with pytest.raises(KafkaTimeoutError, match="'missing' within 2000 ms: this broker knows no such topic"):
@@ -791,7 +791,7 @@ def test_acks_0_follows_a_leader_that_moved() -> None:
     run(body, acks=0, **PATIENT)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_without_retries_what_a_hung_leader_was_sent_goes_to_no_other() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await (await send_many(producer, 1))[0]
@@ -809,7 +809,7 @@ def test_without_retries_what_a_hung_leader_was_sent_goes_to_no_other() -> None:
     run(body, retries=0, **PATIENT)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_closed_producer_says_so() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         cluster.brokers[0].pause()
@@ -885,7 +885,7 @@ def test_a_producer_that_was_not_started_says_so() -> None:
         asyncio.run(AsyncProducer(bootstrap_servers="h:1").flush())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_many_partitions_and_leaders_in_turmoil() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         futures: list[list[AsyncDeliveryFuture]] = [[] for _ in range(6)]
@@ -905,7 +905,7 @@ def test_many_partitions_and_leaders_in_turmoil() -> None:
     run(body, partitions=6, batch_size=200)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_with_very_many_partitions_under_way_none_is_forgotten() -> None:
     """With that many partitions, the producer checks them less often."""
 

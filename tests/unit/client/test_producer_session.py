@@ -59,7 +59,7 @@ def test_the_call_is_open_from_the_first_transaction_until_the_producer_is_close
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_closed_producer_lets_go_of_the_call() -> None:
     """As long as the object of a call exists, gRPC keeps its socket open, even after the channel was closed."""
     kept = []
@@ -114,7 +114,7 @@ def test_the_call_follows_a_coordinator_whose_predecessor_does_not_know_of_it(mo
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_call_that_came_after_the_next_epoch_is_repeated() -> None:
     """Otherwise the coordinator would abort each transaction of a living producer."""
 
@@ -127,7 +127,7 @@ def test_a_call_that_came_after_the_next_epoch_is_repeated() -> None:
     run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED, hold_s=0.5))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_fenced_producer_does_not_repeat_the_call() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await until(lambda: cluster.transactions.calls["HoldProducerSession"] == 1)

@@ -13,7 +13,7 @@ from harness.sdk_transactions import INPUT, World, copy, run, silent, until_assi
 from klamm.client import BadRecordError, KafkaTimeoutError, TransactionAbortableError
 from klamm.proto.errors import ErrorCode
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @pytest.mark.rules("T36")

@@ -370,7 +370,7 @@ def test_the_next_transaction_waits_for_the_end_of_the_last_one() -> None:
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_commit_without_an_answer_can_be_repeated() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
@@ -475,7 +475,7 @@ def test_close_aborts_an_open_transaction() -> None:
 
 
 @pytest.mark.rules("T37")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("waits_for", ["begin", "flush", "commit", "abort"])
 @pytest.mark.parametrize("timeout", [0, 0.1])
 def test_close_ends_in_every_state(waits_for: str, timeout: float) -> None:
@@ -530,7 +530,7 @@ def test_a_batch_that_is_too_large_is_split_within_the_transaction() -> None:
 
 
 @pytest.mark.rules("T36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_read_process_write_copies_each_record_once() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
@@ -563,7 +563,7 @@ def test_a_block_whose_offsets_come_after_its_time_out_says_that_it_took_too_lon
 
 
 @pytest.mark.rules("T36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
 @pytest.mark.parametrize("polls_inside", [True, False])
 def test_after_an_abort_the_same_records_come_again(reset: str, polls_inside: bool) -> None:
@@ -592,7 +592,7 @@ def test_after_an_abort_the_same_records_come_again(reset: str, polls_inside: bo
 
 
 @pytest.mark.rules("T36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(4))
 def test_a_program_that_is_cancelled_anywhere_copies_each_record_once(seed: int) -> None:
     random = Random(seed)
@@ -612,7 +612,7 @@ def test_a_program_that_is_cancelled_anywhere_copies_each_record_once(seed: int)
     run(body, records=40)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_kafkas_own_calls_take_the_consumer_back_as_well() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
@@ -663,7 +663,7 @@ def test_offsets_can_be_sent_for_a_consumer_elsewhere() -> None:
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_rebalance_repeats_the_transaction_without_an_error() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()

@@ -80,6 +80,7 @@ def test_epochs_grow_with_what_they_count(fields: dict[str, Any], good: bool) ->
 SOME = st.lists(st.integers(0, 2**31 - 1).map(BrokerId), max_size=4).map(tuple)
 
 
+@pytest.mark.job("slow")
 @given(
     st.builds(
         PartitionImage,

@@ -103,6 +103,7 @@ def test_reset_begins_at_a_snapshot_and_wakes_readers() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.job("slow")
 @given(st.integers(0, 40), st.integers(1, 3_000))
 def test_a_snapshot_in_pieces_is_the_image(count: int, bytes_max: int) -> None:
     image = MetadataImage.empty().replay([cluster_record("c" * 22), *records(count, size=100)], count + 1)

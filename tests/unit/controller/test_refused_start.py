@@ -62,7 +62,7 @@ def test_formatting_the_folder_of_another_program(
     assert folder_state(foreign) == before
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_port_in_use(tmp_path: Path) -> None:
     start(tmp_path / "used")
     with socket.create_server(("127.0.0.1", 0)) as taken:

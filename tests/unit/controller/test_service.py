@@ -109,7 +109,7 @@ def test_who_is_behind_the_tail_gets_a_snapshot_and_then_the_rest() -> None:
     run(test, MetadataLog(records_max=10))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_reader_that_stops_reading_costs_no_memory_and_catches_up() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         call = stub.FollowMetadata(FollowMetadataRequest(broker_id=1))

@@ -15,7 +15,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, WaitTimeoutError
 from klamm.deploy.machine.node_process import ProcessIdentity, ProcessState
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @contextmanager

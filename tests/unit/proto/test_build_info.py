@@ -20,7 +20,7 @@ def test_the_probed_module_is_compiled_and_the_probe_is_not() -> None:
     assert "proto/build_info" not in setup_constant("MODULES")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("suffix", "build", "words"),
     [

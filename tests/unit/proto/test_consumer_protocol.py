@@ -48,16 +48,19 @@ assignments = st.builds(
 )
 
 
+@pytest.mark.job("slow")
 @given(subscriptions())
 def test_a_subscription_comes_back_as_it_was(subscription: ConsumerProtocolSubscription) -> None:
     assert ConsumerProtocolSubscription.decode(subscription.encode()) == subscription
 
 
+@pytest.mark.job("slow")
 @given(assignments)
 def test_an_assignment_comes_back_as_it_was(assignment: ConsumerProtocolAssignment) -> None:
     assert ConsumerProtocolAssignment.decode(assignment.encode()) == assignment
 
 
+@pytest.mark.job("slow")
 @given(subscriptions())
 def test_a_subscription_has_kafka_pythons_bytes(subscription: ConsumerProtocolSubscription) -> None:
     version = subscription.version
@@ -73,6 +76,7 @@ def test_a_subscription_has_kafka_pythons_bytes(subscription: ConsumerProtocolSu
     assert subscription.encode() == TheirSubscription(**fields).encode()
 
 
+@pytest.mark.job("slow")
 @given(assignments)
 def test_an_assignment_has_kafka_pythons_bytes(assignment: ConsumerProtocolAssignment) -> None:
     grouped = list(group_by_topic(assignment.partitions).items())
@@ -80,6 +84,7 @@ def test_an_assignment_has_kafka_pythons_bytes(assignment: ConsumerProtocolAssig
     assert assignment.encode() == theirs.encode()
 
 
+@pytest.mark.job("slow")
 @given(subscriptions(), st.data())
 def test_a_cut_off_subscription_is_refused(subscription: ConsumerProtocolSubscription, data: st.DataObject) -> None:
     encoded = subscription.encode()
@@ -88,6 +93,7 @@ def test_a_cut_off_subscription_is_refused(subscription: ConsumerProtocolSubscri
         ConsumerProtocolSubscription.decode(encoded[:size])
 
 
+@pytest.mark.job("slow")
 @given(st.binary(max_size=64))
 def test_any_bytes_are_read_or_refused(data: bytes) -> None:
     for message in (ConsumerProtocolSubscription, ConsumerProtocolAssignment):
@@ -152,6 +158,7 @@ def test_what_does_not_fit_is_not_written(subscription: ConsumerProtocolSubscrip
         subscription.encode()
 
 
+@pytest.mark.job("slow")
 @given(partitions, st.binary(max_size=8))
 def test_an_array_of_partitions_is_read_and_the_rest_handed_back(found: list[TopicPartition], rest: bytes) -> None:
     ordered = tuple(sorted(found))

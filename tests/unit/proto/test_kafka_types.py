@@ -71,6 +71,7 @@ READS: dict[str, Callable[[WireReader], Any]] = {
 }
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.sampled_from(sorted(KINDS)), max_size=8), st.booleans(), st.data())
 def test_what_is_written_is_read(names: list[str], flexible: bool, data: st.DataObject) -> None:
     values = [data.draw(KINDS[name].values) for name in names]
@@ -84,6 +85,7 @@ def test_what_is_written_is_read(names: list[str], flexible: bool, data: st.Data
     assert reader.remaining == len(b"behind")
 
 
+@pytest.mark.job("slow")
 @given(st.binary(max_size=60), st.lists(st.sampled_from(sorted(READS)), min_size=1, max_size=8), st.booleans())
 def test_any_bytes_are_values_or_the_one_error(data: bytes, names: list[str], flexible: bool) -> None:
     for buffer in (data, bytearray(data), memoryview(data)):
@@ -96,6 +98,7 @@ def test_any_bytes_are_values_or_the_one_error(data: bytes, names: list[str], fl
         assert 0 <= reader.position <= len(data)
 
 
+@pytest.mark.job("slow")
 @given(st.sampled_from(sorted(KINDS)), st.booleans(), st.data())
 def test_a_value_cut_short_is_an_error(name: str, flexible: bool, data: st.DataObject) -> None:
     writer = WireWriter(flexible)
@@ -105,6 +108,7 @@ def test_a_value_cut_short_is_an_error(name: str, flexible: bool, data: st.DataO
         KINDS[name].read(WireReader(written[: data.draw(st.integers(0, len(written) - 1))], flexible=flexible))
 
 
+@pytest.mark.job("slow")
 @given(st.integers(0, 2**35 - 1))
 def test_varints_come_back(value: int) -> None:
     reader = WireReader(uvarint(value))
@@ -118,6 +122,7 @@ def test_a_varint_has_at_most_five_bytes_and_no_sign() -> None:
         uvarint(-1)
 
 
+@pytest.mark.job("slow")
 @given(st.dictionaries(st.integers(0, 200), st.binary(max_size=200), max_size=4))
 def test_tagged_fields_come_back_in_flexible_versions_alone(fields: dict[int, bytes]) -> None:
     for flexible in (False, True):

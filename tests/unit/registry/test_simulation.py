@@ -29,7 +29,7 @@ from klamm.registry.subjects import split
 from klamm.registry.version import Content
 from klamm.schemas.schema import Forms
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 SEEDS = int(os.environ.get("REGISTRY_SEEDS", "3"))
 SUBJECTS = ("a", "b", ":.other:c", ":.other:d")

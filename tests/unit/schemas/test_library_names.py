@@ -7,7 +7,7 @@ from importlib import import_module
 import pytest
 from harness.repository import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def test_fastavro_reads_and_writes_single_values() -> None:

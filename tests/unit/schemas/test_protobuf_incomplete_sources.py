@@ -90,7 +90,7 @@ def test_a_type_that_nothing_defines_is_refused(given: Schema, error: str) -> No
         protobuf.check(given)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("body", "value"),
     [

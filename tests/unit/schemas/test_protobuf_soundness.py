@@ -19,7 +19,7 @@ from klamm.schemas.protobuf.descriptors import is_map, is_repeated, is_required,
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import Direction, Import, InvalidSchemaError, Schema, SchemaType
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 PAIRS = int(os.environ.get("KLAMM_SCHEMA_EXAMPLES", "40"))
 SIGNED_32, SIGNED_64 = [0, 2, -1, 2**31 - 1, -(2**31)], [0, 2, -1, 2**63 - 1, -(2**63)]

@@ -21,7 +21,7 @@ from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistryError
 from klamm.tables.decoding import Decoder
 from klamm.tables.raw import from_lists
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 V1, V2 = record(id="int"), record(id="long", note=("string", ""))
 OWN = ["_partition", "_offset", "_timestamp", "_key", "_headers", "_deleted", "_error", "_value"]
@@ -183,7 +183,7 @@ def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> No
         Decoder("t", registry, timezone="Atlantis")
 
 
-@pytest.mark.full
+@pytest.mark.job("tables")
 def test_a_schema_of_polars_describes_json() -> None:
     pl = pytest.importorskip("polars")  # the run with the lowest versions has no DataFrame library
     decoder = Decoder("t", None, schema=pl.Schema({"a": pl.List(pl.String), "b": pl.String}))

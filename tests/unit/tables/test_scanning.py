@@ -18,7 +18,7 @@ from klamm.tables.connection import Connection
 from klamm.tables.files import save
 from klamm.tables.raw import from_lists
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 Log = list[tuple[bytes | None, bytes | None] | None]
 """A key and a value at each offset, or None for a marker."""
@@ -100,7 +100,7 @@ def test_latest_is_the_last_record_of_each_key_in_the_range(source: Source) -> N
 
 
 @pytest.mark.parametrize("latest", [False, True])
-@pytest.mark.parametrize("n", [4, pytest.param(40, marks=pytest.mark.full)])
+@pytest.mark.parametrize("n", [4, pytest.param(40, marks=pytest.mark.job("long"))])
 def test_the_parts_of_a_split_are_even_and_have_each_row_once(source: Source, latest: bool, n: int) -> None:
     parts = (whole := scan("t", latest=latest)).split(n)
     lengths = [sum(end - start for start, end in part.ranges.values()) for part in parts]
@@ -151,7 +151,7 @@ def test_csv_has_nested_values_as_json_and_loses_no_byte(tmp_path: Path) -> None
     assert (key, json.loads(nested)) == (r"ü\x5c\xff", [{"at": "1970-01-01 00:00:00.000000001Z", "map": {"1": "a"}}])
 
 
-@pytest.mark.full
+@pytest.mark.job("tables")
 def test_the_command_needs_no_pyarrow_and_the_package_names_its_extra() -> None:
     program = "import sys; sys.modules['pyarrow'] = None; import klamm.cli.consume; import klamm.tables"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)

@@ -55,6 +55,7 @@ def test_a_limit_that_acts_is_counted_and_logged_once(caplog: pytest.LogCaptureF
     assert "buffer=logged" in line and "'ann'" in line
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.tuples(st.integers(0, 9), st.sampled_from("abc"), st.integers(0, 80))))
 def test_the_sums_stay_right_and_nothing_is_left(steps: list[tuple[int, str, int]]) -> None:
     budget = Budget[int]("test", 100, close=lambda *_: None)

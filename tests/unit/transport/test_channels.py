@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[3]
 OPENS = re.compile(r"\b(insecure|secure)_channel\(|\badd_(insecure|secure)_port\(|\bgrpc\.(aio\.)?server\(")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_no_other_module_opens_channels_or_ports() -> None:
     found = {
         str(path.relative_to(ROOT))

@@ -9,7 +9,7 @@ import pytest
 from klamm.transport.freezegun_names import is_stand_in, real_datetime_class
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_stand_ins_of_freezegun_are_recognized() -> None:
     import freezegun
 

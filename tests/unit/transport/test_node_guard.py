@@ -205,7 +205,7 @@ def test_callers_that_are_not_nodes_are_refused(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Anybody with a certificate may ask for the health of a node. Such calls must not stay open."""
     # gRPC counts a call a little longer than its client sees it, so a limit of a few would refuse calls by chance.
@@ -231,7 +231,7 @@ def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, monkeypat
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())
@@ -259,7 +259,7 @@ def test_a_server_that_stops_during_a_handshake_casts_no_doubt_on_certificates()
     assert not is_about_certificates("Handshake read failed (Endpoint closing)")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(tmp_path: Path) -> None:
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())
@@ -275,7 +275,7 @@ def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(tmp_pa
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_calls_go_on_while_certificates_and_their_authority_are_exchanged(tmp_path: Path) -> None:
     """No call fails, an open stream stays open, and at the end nobody accepts the old authority."""
 

@@ -103,7 +103,7 @@ def outcomes(own: NodeNetwork, *callers: NodeNetwork, command: Command = REGISTR
     return asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SSL"])
 def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protocol: str) -> None:
     own = network(protocol, login() | stores())
@@ -113,7 +113,7 @@ def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protoc
     assert own.impostors(NodeRole.CONTROLLER) is None and own.impostors(NodeRole.BROKER) == "whoever reaches"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in_a_number() -> None:
     settings = {"security.protocol": "SSL"} | stores("kafka-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
@@ -125,7 +125,7 @@ def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in
         assert (own.impostors(NodeRole.CONTROLLER) is not None) is is_open
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_where_nodes_are_super_users_a_client_with_another_number_is_no_node() -> None:
     settings = {"security.protocol": "SSL"} | stores("host-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
@@ -176,7 +176,7 @@ def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
     assert why_refused(None, login_token("one", "1")) is not None
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCaptureFixture) -> None:
     """By a channel that stays open after some calls, and by one for a single call at once."""
     lasting, single, before, after = (network("SASL_PLAINTEXT", login()) for _ in range(4))
@@ -200,14 +200,14 @@ def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCa
     assert "tls_connection_failed" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_certificate_does_not_replace_a_password_nor_the_other_way_round() -> None:
     own = network("SASL_SSL", login() | stores() | REQUIRED)
     callers = (own, network("SSL", stores()), network("SASL_SSL", login() | stores(None)))
     assert outcomes(own, *callers) == [SERVED, DENIED, NO_CONNECTION]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() -> None:
     own = network("SSL", stores() | REQUIRED)
     callers = [network("SSL", stores(name)) for name in ("one", "two", "client", None)]
@@ -215,7 +215,7 @@ def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() 
     assert own.impostors(NodeRole.CONTROLLER) is None
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_callers_need_a_certificate_also_where_kafka_would_ask_for_none() -> None:
     own = network("SSL", stores())
     callers = [network("SSL", each) for each in (stores("three"), stores(None), stores(issuer=OTHER_CA))]
@@ -228,14 +228,14 @@ def test_what_no_node_may_ask_for_stays_refused() -> None:
     assert outcomes(own, own, command=Command(become_controller={})) == [DENIED]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_server_must_have_a_trusted_certificate_for_its_host() -> None:
     caller = network("SASL_SSL", login() | stores(None))
     for settings in (stores(host="elsewhere"), stores(issuer=OTHER_CA)):
         assert outcomes(network("SASL_SSL", login() | settings), caller) == [NO_CONNECTION]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_without_endpoint_identification_a_trusted_certificate_may_name_any_host() -> None:
     """From the first call on: a new controller that gets no answer believes that the quorum is new, too."""
     caller = network("SASL_SSL", login() | stores(None) | {"ssl.endpoint.identification.algorithm": ""})
@@ -252,7 +252,7 @@ def test_a_node_whose_certificate_others_would_refuse_does_not_start() -> None:
         network("SSL", stores(None), NodeRole.CONTROLLER)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_with_the_subject_of_its_authority_a_node_serves_those_with_its_key_store() -> None:
     name, now, day = x509.Name.from_rfc4514_string("CN=same"), datetime.now(UTC), timedelta(days=1)
     root, stranger, one, two = (ec.generate_private_key(ec.SECP256R1()) for _ in range(4))

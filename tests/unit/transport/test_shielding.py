@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from klamm.transport.shielding import shielded
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @pytest.mark.parametrize("another_waits", [False, True])

@@ -126,7 +126,7 @@ def authorizations(is_super_user: bool) -> Authorization:
 
 
 @pytest.mark.hole("8-hidden-topic-kafka")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", KAFKA_APIS)
 def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     async def responses(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
@@ -167,7 +167,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
 
 
 @pytest.mark.hole("8-hidden-topic-grpc")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", GRPC_CALLS)
 def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: Path) -> None:
     method = broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods_by_name[name]

@@ -9,7 +9,7 @@ import pytest
 from klamm import broker
 from klamm.broker.security.client_quotas import ClientQuotas
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 BROKER = Path(broker.__file__).parent
 FORBIDDEN = frozenset({"appender", "reader", "Appender", "Reader"})

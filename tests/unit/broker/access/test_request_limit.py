@@ -71,7 +71,7 @@ async def is_answered(served: Serving, name: str, version: int) -> bool:
 
 
 @pytest.mark.hole("15-kafka-entries")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_kafka_request_has_no_more_entries_than_rights_explain(tmp_path: Path) -> None:
     assert {api.name for api in APIS.values() if api.by_hand} <= {name for name, _ in BODIES}
 
@@ -85,7 +85,7 @@ def test_a_kafka_request_has_no_more_entries_than_rights_explain(tmp_path: Path)
     run_as_a_broker_does(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_fetch_session_does_not_grow_beyond_the_limit_of_its_client() -> None:
     def fetch(session_id: int, epoch: int, numbers: range) -> ErrorCode:
         wanted = [FetchPartition("t", None, number, -1, 0, -1, 1) for number in numbers]
@@ -130,7 +130,7 @@ def with_entries(message: Any, count: int) -> Any:
 
 
 @pytest.mark.hole("15-grpc-entries")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_no_grpc_request_has_more_entries_than_rights_explain(tmp_path: Path) -> None:
     methods = [each for each in broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods if has_lists(each.input_type)]
     assert {"CreateTopics", "ProduceStream", "ListGroups"} <= {method.name for method in methods}

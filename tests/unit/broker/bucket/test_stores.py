@@ -114,7 +114,7 @@ async def test_a_put_removes_what_a_crash_has_left_but_not_what_is_being_written
     assert os.listdir(incoming) == ["new"]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("scheme", ["s3", "az", "gs"])
 @pytest.mark.parametrize(
     ("status", "code", "expected"),

@@ -38,7 +38,7 @@ async def opened(broker: OneBroker, clock: Clock) -> ReplicaStateLog:
     return log
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_others_have_their_turn_while_many_small_batches_are_read(tmp_path: Path) -> None:
     async def main() -> None:
         broker = OneBroker(tmp_path)

@@ -19,7 +19,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.problems import is_fault
 from klamm.proto.records.codec import read_batch
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 DAY_MS = 86_400_000
 
 

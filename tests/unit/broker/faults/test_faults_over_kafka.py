@@ -139,7 +139,7 @@ def test_nth_counts_requests_that_another_fault_has_ended(run: Callable[[Test], 
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", [3, 8, 12])
 def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test], None], version: int) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
@@ -158,7 +158,7 @@ def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test],
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_version_that_kafka_4_has_removed_closes_the_connection(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await client.call("offset_fetch", 1, group_id="g", topics=())
@@ -168,7 +168,7 @@ def test_a_version_that_kafka_4_has_removed_closes_the_connection(run: Callable[
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_old_client_gets_no_error_that_it_cannot_know(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add("Produce", error("TRANSACTION_ABORTABLE"), times=2)
@@ -348,7 +348,7 @@ def test_no_records_pass_a_new_fault_in_a_fetch_that_was_waiting(run: Callable[[
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_broker_serves_without_the_control_server_and_finds_it_again(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         held = await listener.add("Produce", Action(kind="hold"), times=None)

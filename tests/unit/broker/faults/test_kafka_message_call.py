@@ -93,7 +93,7 @@ class _NothingEmpty(Random):
         return 2 if tuple(options) == (0, 1, 2) else options[-1]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_every_error_reaches_the_client_of_every_api() -> None:
     async def check(api: Api, version: int) -> None:
         request = message_of(request_class(api.name, version), _NothingEmpty(), texts=["t"])

@@ -111,7 +111,7 @@ async def test_a_small_batch_with_a_large_record_is_read_only_as_often_as_there_
     assert most <= 2 and any(each.too_large_bytes > LARGE for each in client.responses)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @with_share_leader()
 async def test_a_large_job_waits_for_the_memory_of_all_connections_and_loses_no_attempt(it: ShareLeader) -> None:
     client, large = Client(it), it.broker.replica_manager.large_responses
@@ -127,7 +127,7 @@ async def test_a_large_job_waits_for_the_memory_of_all_connections_and_loses_no_
     assert [job.delivery_count for job in client.jobs] == [1]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @with_share_leader()
 async def test_the_room_that_is_reserved_for_a_large_record_does_not_keep_its_leader_from_reading(
     it: ShareLeader,

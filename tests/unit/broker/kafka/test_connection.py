@@ -388,7 +388,7 @@ def test_connections_are_limited_in_all_and_per_address() -> None:
     run(test, connections_per_ip_max=2)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_idle_connections_are_closed_and_busy_ones_are_not() -> None:
     parked = Parked()
 
@@ -407,7 +407,7 @@ def test_idle_connections_are_closed_and_busy_ones_are_not() -> None:
         run(test, connections_idle_ms_max=200)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_client_that_does_not_read_is_bounded_and_closed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     begun = []
 
@@ -706,7 +706,7 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
         run(test, queued_request_bytes_max=500_000)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_idle_connections_cost_little() -> None:
     """Measures only Python's memory, and not that of the kernel or uvloop."""
     import tracemalloc
@@ -825,7 +825,7 @@ def test_a_port_that_is_taken_is_named() -> None:
     run_as_a_broker_does(bound_twice())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_every_row_of_the_table_has_a_handler() -> None:
     for api in APIS.values():
         for version in range(api.min_version, api.max_version + 1):

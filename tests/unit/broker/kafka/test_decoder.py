@@ -22,7 +22,7 @@ API_NAMES = [api.name for api in APIS.values()]
 VERSIONS = [(api.name, version) for api in APIS.values() for version in range(api.min_version, api.max_version + 1)]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", API_NAMES)
 def test_every_request_survives_the_wire(name: str) -> None:
     for version in versions_of(name):
@@ -33,7 +33,7 @@ def test_every_request_survives_the_wire(name: str) -> None:
             assert decode(kind, bytearray(b"ab" + data + b"garbage"), 2) == (request, len(data))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", API_NAMES)
 def test_a_request_cut_short_is_an_error(name: str) -> None:
     for version in versions_of(name):
@@ -45,7 +45,7 @@ def test_a_request_cut_short_is_an_error(name: str) -> None:
                 decode(kind, data[:place])
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @settings(max_examples=300, deadline=None)
 @given(
     st.sampled_from(VERSIONS),

@@ -13,7 +13,7 @@ from klamm.broker.kafka.table import APIS
 from klamm.proto.errors import ErrorCode
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", [api.name for api in APIS.values()])
 def test_every_response_has_the_bytes_that_kio_writes(name: str) -> None:
     for version in versions_of(name):

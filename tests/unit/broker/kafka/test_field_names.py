@@ -14,7 +14,7 @@ import pytest
 from klamm.broker.kafka import messages
 from klamm.broker.kafka.table import APIS, Api
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 KAFKA = Path(messages.__file__).parent
 BY_NAME = {api.name: api for api in APIS.values()}

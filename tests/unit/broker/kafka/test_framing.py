@@ -31,6 +31,7 @@ def framed(*bodies: bytes) -> bytes:
     return b"".join(struct.pack(">i", len(body)) + body for body in bodies)
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.binary(max_size=20_000), max_size=8), st.lists(st.integers(1, 9000), min_size=1))
 def test_the_stream_may_be_cut_anywhere(bodies: list[bytes], cuts: list[int]) -> None:
     data, frames, found = framed(*bodies), reader(), []

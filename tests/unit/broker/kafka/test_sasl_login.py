@@ -174,7 +174,7 @@ def test_versions_are_told_once_and_a_wrong_version_does_not_count() -> None:
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_unknown_mechanism_is_answered_with_the_known_ones() -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
@@ -185,7 +185,7 @@ def test_an_unknown_mechanism_is_answered_with_the_known_ones() -> None:
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(("user", "password"), [("ann", "wrong"), ("eve", PASSWORD)])
 def test_a_failure_tells_neither_the_user_nor_the_cause(user: str, password: str, requests: Requests) -> None:
     async def test(served: Serving) -> None:
@@ -223,7 +223,7 @@ def test_a_refused_token_is_answered_with_an_error_code_if_the_client_takes_one(
     run(test, SaslConfig(("OAUTHBEARER",), failure_delay_ms=1, oauth=OAuthConfig("https://login.example.org/keys")))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_token_that_cannot_be_checked_now_is_not_called_wrong(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients would give up. After a closed connection they try again, and the provider may be back by then."""
@@ -242,7 +242,7 @@ def test_a_token_that_cannot_be_checked_now_is_not_called_wrong(version: int, mo
     run(test, SaslConfig(("OAUTHBEARER",), failure_delay_ms=1, oauth=OAuthConfig("https://login.example.org/keys")))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("closes_first", ["client", "broker"])
 def test_the_log_says_once_why_a_login_has_failed(closes_first: str, caplog: pytest.LogCaptureFixture) -> None:
     async def test(served: Serving) -> None:
@@ -258,7 +258,7 @@ def test_the_log_says_once_why_a_login_has_failed(closes_first: str, caplog: pyt
     assert line.startswith("kafka_connection_closed") and "ann" in line
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", ["sasl_handshake", "api_versions"])
 def test_a_login_request_out_of_turn_is_answered_and_ends_the_connection(name: str) -> None:
     async def test(served: Serving) -> None:
@@ -353,7 +353,7 @@ def test_the_time_for_a_login_does_not_run_in_the_queue() -> None:
     run_as_a_broker_does(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_connection_that_does_not_log_in_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client, served.client() as other:
@@ -365,7 +365,7 @@ def test_a_connection_that_does_not_log_in_is_closed(monkeypatch: pytest.MonkeyP
     run(test, login_seconds_max=0.2)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_time_for_a_login_begins_when_the_broker_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Serving) -> None:
         async with AsyncExitStack() as stack:
@@ -561,7 +561,7 @@ def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_req
 
 
 @pytest.mark.hole("7-old-identity")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_login_with_a_lifetime_can_be_renewed_and_no_old_identity_survives(requests: Requests) -> None:
     async def test(served: Serving) -> None:
         async with served.client() as client:
@@ -656,7 +656,7 @@ def test_a_produce_behind_a_token_that_is_being_checked_is_not_carried_out(
     assert not requests.principals
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_hostile_bytes_in_a_login_harm_nobody(requests: Requests, caplog: pytest.LogCaptureFixture) -> None:
     """Damaged messages at each step of a login: every connection ends, and nothing of it stays."""
     random = Random(7)

@@ -42,7 +42,7 @@ def only_connection(served: Serving) -> Connection:
     return cast(Connection, connection)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", versions_of("produce"))
 def test_a_producer_that_sends_too_much_is_told_and_its_next_request_waits(tmp_path: Path, version: int) -> None:
     async def test(broker: OneBroker, served: Serving, client: KafkaClient) -> None:
@@ -129,7 +129,7 @@ def test_an_address_that_opens_too_many_connections_is_kept_waiting_and_refused(
     run(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("is_for_one", [False, True])
 def test_connections_beyond_the_rate_of_the_broker_or_the_listener_wait(tmp_path: Path, is_for_one: bool) -> None:
     [listener] = LISTEN.listeners
@@ -149,7 +149,7 @@ def test_connections_beyond_the_rate_of_the_broker_or_the_listener_wait(tmp_path
     run_as_a_broker_does(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", [api.name for api in APIS.values()])
 def test_the_throttle_time_is_put_into_every_response_that_has_one(name: str) -> None:
     api = next(each for each in APIS.values() if each.name == name)

@@ -80,7 +80,7 @@ def tls_of(authority: CertificateAuthority, client_auth: ssl.VerifyMode = ssl.CE
     return TlsConfig(TlsFiles((key_store(authority),), (authority.certificate.decode(),)), client_auth)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("over_tls", [False, True])
 def test_a_busy_broker_accepts_many_connections_in_one_turn(authority: CertificateAuthority, over_tls: bool) -> None:
     """With one in each turn of the event loop, 400 clients waited 20 seconds beside eight producers."""
@@ -172,7 +172,7 @@ def test_a_client_that_must_show_a_certificate_gets_nowhere_without_one(authorit
     run(test, ListenerSecurity(tls_of(authority, ssl.CERT_REQUIRED)))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_handshakes_are_few_per_address_and_end_soon(
     authority: CertificateAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -287,7 +287,7 @@ def test_any_certificate_of_the_trust_store_is_an_anchor(authority: CertificateA
     run(test, ListenerSecurity(TlsConfig(TlsFiles((key_store(authority),), (ann,)), ssl.CERT_REQUIRED)))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_only_the_chosen_cipher_suites_are_served(authority: CertificateAuthority) -> None:
     async def is_served(port: int, version: ssl.TLSVersion) -> bool:
         tls = client_tls(authority)
@@ -311,7 +311,7 @@ def test_only_the_chosen_cipher_suites_are_served(authority: CertificateAuthorit
         check(both, [True, False])
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_large_response_holds_shared_memory_until_it_is_read(authority: CertificateAuthority) -> None:
     """A transport with TLS takes a first response of any size without a pause, and keeps two encrypted copies."""
     body = Random(0).randbytes(1_000_003) * 32
@@ -333,7 +333,7 @@ def test_a_large_response_holds_shared_memory_until_it_is_read(authority: Certif
         run(test, ListenerSecurity(tls=tls_of(authority)))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_closed_connection_is_freed_without_a_garbage_collection(authority: CertificateAuthority) -> None:
     def count() -> int:
         return sum(type(each).__name__ in ("FrameReader", "SSLProtocol") for each in gc.get_objects())

@@ -91,6 +91,7 @@ def test_truncate_from_start(start: int, entries: list[tuple[int, int]], changed
     assert list(subject.entries) == entries
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.tuples(st.integers(0, 9), st.integers(0, 30), st.sampled_from(["assign", "end", "start"]))))
 def test_entries_always_grow_and_answers_agree(steps: list[tuple[int, int, str]]) -> None:
     subject = cache()

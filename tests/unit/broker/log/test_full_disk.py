@@ -232,7 +232,7 @@ def test_a_large_log_starts_over_where_no_new_name_finds_space(
     assert content(reopened(disk)) == content(log)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", [".log", ".snapshot"])
 def test_cleaned_segments_take_their_place_where_no_new_name_finds_space(name: str) -> None:
     """Otherwise the log would fail half-way, and only a restart could repair it."""
@@ -328,7 +328,7 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
     assert content(again) == content(log)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_complete_one(disk: FakeFileSystem) -> None:
     """A short index would hide the newest records from searches by time, and retention would delete them early."""
     config = LogConfig(index_interval_bytes=100)

@@ -229,7 +229,7 @@ class LogMachine(RuleBasedStateMachine):
         assert self.disk.open_count == 0
 
 
-TestLogModel = pytest.mark.slow(LogMachine.TestCase)
+TestLogModel = pytest.mark.job("slow")(LogMachine.TestCase)
 TestLogModel.settings = settings(
     max_examples=100,
     stateful_step_count=40,

@@ -135,7 +135,7 @@ def test_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
 
 
 @pytest.mark.rules("39")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("harm", ["bit", "sector", "short"])
 def test_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
     _, peer = _filled()

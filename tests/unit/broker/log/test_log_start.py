@@ -39,7 +39,7 @@ def start_over(log: PartitionLog) -> None:
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("delete", [retain, start_over])
 def test_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
     delete: Callable[[PartitionLog], object],

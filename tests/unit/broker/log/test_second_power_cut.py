@@ -30,7 +30,7 @@ def _after_power_cut(disk: FakeFileSystem, log: PartitionLog, random: Random) ->
     return reopened(disk, recovery_point=log.recovery_point, log_start_offset=log.log_start_offset)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("fails", [True, False])
 def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
     for seed in SEEDS:
@@ -49,7 +49,7 @@ def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
         assert known.startswith(content(log)), f"seed {seed}"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_what_recovery_cut_off_does_not_come_back_below_the_recovery_point() -> None:
     """The next append begins a new segment, so that nothing is written to the one that was cut."""
     for seed in SEEDS:
@@ -84,7 +84,7 @@ def test_what_a_killed_process_cut_off_does_not_come_back() -> None:
         assert content(log) == known, f"seed {seed}"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_an_aborted_transaction_that_a_killed_process_cut_off_does_not_come_back() -> None:
     """Otherwise consumers with read_committed would miss the committed records that took its offsets."""
     for seed in SEEDS:
@@ -141,7 +141,7 @@ def test_a_log_that_starts_over_at_an_earlier_offset_knows_its_epochs() -> None:
         assert {log.epoch_cache.epoch_for_offset(offset) for offset in range(log.log_end_offset)} <= {2}, f"seed {seed}"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
     for seed in SEEDS:
         for changes in range(0, 12, 2):

@@ -35,7 +35,7 @@ def test_a_command_reaches_the_active_controller_from_any_bootstrap_address() ->
 
 
 @pytest.mark.rules("16")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("code", [ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT])
 def test_a_command_of_unknown_outcome_is_sent_again_under_its_request_id(code: ErrorCode) -> None:
     async def main() -> None:
@@ -71,7 +71,7 @@ def test_any_controller_that_answers_tells_the_cluster_id() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_controller_of_another_cluster_takes_no_broker_away() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, FakeQuorum(2, cluster_id="x" * 22) as other:
@@ -217,7 +217,7 @@ def test_while_active_stops_work_when_the_controller_is_replaced() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_no_controller_within_the_time_out_is_said_with_the_addresses() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum:

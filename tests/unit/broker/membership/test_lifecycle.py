@@ -160,7 +160,7 @@ def test_it_waits_for_the_session_of_its_former_self_to_end() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("code", "error", "message"),
     [
@@ -214,7 +214,7 @@ def test_a_refused_epoch_is_replaced_by_registering_the_same_incarnation_again(c
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_taken_id_while_running_is_fatal() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum, duplicate_timeout_ms=100) as node:
@@ -246,7 +246,7 @@ def test_heartbeats_move_to_the_next_active_controller_under_the_same_epoch() ->
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_controller_that_answers_nothing_is_left() -> None:
     async def main() -> None:
         async with FakeQuorum(2) as quorum, a_node(quorum, interval_ms=20) as node:
@@ -299,7 +299,7 @@ def test_controlled_shutdown_gives_up_in_time() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_controlled_shutdown_gives_up_when_no_controller_is_left() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum, interval_ms=10, controllers_gone_ms=500) as node:
@@ -359,7 +359,7 @@ def test_controllers_that_are_away_for_a_while_are_waited_for() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_broker_knows_whether_a_controller_has_just_said_that_it_is_not_fenced() -> None:
     async def main() -> None:
         async with FakeQuorum() as quorum, a_node(quorum, interval_ms=20) as node:
@@ -397,7 +397,7 @@ def test_a_broker_whose_session_broke_is_out_of_touch_at_once() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_wait_for_an_active_controller_is_not_one_for_another_process_of_this_id() -> None:
     """A broker that was killed and restarted finds its old registration, until its session ends."""
 
@@ -421,7 +421,7 @@ def test_the_wait_for_an_active_controller_is_not_one_for_another_process_of_thi
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_wait_for_the_former_session_begins_again_with_a_new_controller() -> None:
     async def main() -> None:
         clock = FakeClock()
@@ -442,7 +442,7 @@ def test_the_wait_for_the_former_session_begins_again_with_a_new_controller() ->
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_behind() -> None:
     class BrokenCall:
         async def read(self) -> BrokerHeartbeatResponse:

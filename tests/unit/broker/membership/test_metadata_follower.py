@@ -188,7 +188,7 @@ def test_a_broker_does_not_live_through_its_own_past_again() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_gap_is_never_jumped() -> None:
     async def main() -> None:
         steps = Steps()

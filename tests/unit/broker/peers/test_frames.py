@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from klamm.broker.peers.frames import FRAME_BYTES, frames_of, read_messages
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def test_messages_of_every_size_arrive_intact_and_in_order() -> None:

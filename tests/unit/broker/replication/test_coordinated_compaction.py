@@ -16,7 +16,7 @@ from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import Offset
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 every_form = pytest.mark.parametrize("form", ["deleted key", "aborted record", "open transaction"])

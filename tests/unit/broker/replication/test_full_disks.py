@@ -12,7 +12,7 @@ from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 async def measured(cluster: ReplicaWorld, is_full: bool, brokers: Iterable[int] = ALL) -> None:

@@ -178,7 +178,7 @@ def test_what_a_leader_deletes_too_early_is_kept_until_it_is_due() -> None:
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await asyncio.sleep(40)  # the leader's next regular look at retention is minutes away
@@ -196,7 +196,7 @@ def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_follower_behind_a_start_that_nothing_explains_waits_for_delete_records() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1, 2), segment_bytes=SEGMENT_BYTES, min_insync_replicas="1")
@@ -216,7 +216,7 @@ def test_a_follower_behind_a_start_that_nothing_explains_waits_for_delete_record
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_follower_takes_over_from_a_leader_that_has_lost_its_first_records_and_gives_them_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, segment_bytes=SEGMENT_BYTES)
@@ -260,7 +260,7 @@ def test_after_an_unclean_election_the_records_are_set_aside(caplog: pytest.LogC
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await unclean_election(cluster, lambda: leave(cluster, RESERVE + 100, [1]))
@@ -288,7 +288,7 @@ def test_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_aside() ->
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_leads() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster)
@@ -383,7 +383,7 @@ def test_a_log_whose_topic_id_does_not_fit_is_set_aside_once_another_replica_lea
 
 
 @pytest.mark.rules("40")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
 def test_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replicas: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -407,7 +407,7 @@ def test_a_replica_whose_folder_was_renamed_waits_until_another_one_leads(replic
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_only_replica_waits_if_its_topic_id_does_not_fit() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1,))

@@ -70,7 +70,7 @@ def aside(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return searched
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("compression", range(5))
 def test_large_batches_are_searched_aside_and_give_the_same(tmp_path: Path, aside: list[int], compression: int) -> None:
     large = bytes(IN_LINE_BYTES_MAX // 2)

@@ -197,7 +197,7 @@ def test_a_first_leader_says_at_once_that_something_is_missing() -> None:
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_producer_that_goes_on_though_it_is_out_of_order_is_taken_after_a_minute() -> None:
     """aiokafka fails batch after batch, and never begins a new producer epoch."""
 
@@ -279,7 +279,7 @@ def test_nothing_overtakes_a_batch_that_was_refused_before_its_topic_was_created
 
 
 @pytest.mark.rules("17")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_producer_that_gave_up_in_an_earlier_topic_of_the_name_leaves_no_gap_in_the_next() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await cluster.brokers[1].kill()  # type: ignore[index]

@@ -89,7 +89,7 @@ def test_a_leader_whose_log_could_only_be_made_later_serves_the_followers_that_a
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_others_have_their_turn_while_many_logs_are_made_later(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         found = manager(cluster, 1).partitions
@@ -133,7 +133,7 @@ def test_others_have_their_turn_while_a_setting_of_all_topics_changes(monkeypatc
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_is_there() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         found = manager(cluster, 1).partitions

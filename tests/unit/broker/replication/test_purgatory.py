@@ -32,6 +32,7 @@ def test_deadlines_come_in_time_and_never_early() -> None:
     assert deadlines.expired(10_000) == []
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.tuples(st.integers(0, 500), st.booleans()), max_size=60), st.lists(st.integers(0, 600), max_size=20))
 def test_each_deadline_expires_once_unless_discarded(entries: list[tuple[int, bool]], looks: list[int]) -> None:
     deadlines: Deadlines[Waiting] = Deadlines()
@@ -103,7 +104,7 @@ def test_what_times_out_is_unknown_and_what_was_decided_stays() -> None:
     assert done.produces == [[ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_request_that_has_given_up_does_not_pile_up_while_the_high_watermark_stands_still() -> None:
     done, queue = Done(), ProduceQueue()
     last = WaitingProduce(1, done.produce)

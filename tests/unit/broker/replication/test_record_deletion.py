@@ -117,7 +117,7 @@ def test_waiters_are_notified_when_the_topic_or_the_leadership_goes() -> None:
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_others_have_their_turn_while_many_partitions_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         numbers = range(100)

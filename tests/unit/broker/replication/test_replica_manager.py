@@ -653,7 +653,7 @@ def test_flush_messages_holds_when_it_is_set_later_and_for_what_is_prepared_asid
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.usefixtures("slow_disks")
 def test_a_follower_that_flushes_first_goes_on_where_its_leader_and_epoch_are_others_by_then() -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -767,7 +767,7 @@ def test_a_replica_that_could_not_finish_starting_over_has_its_high_watermark_in
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(("operation", "path_end"), [("open", "00000000000000000003.log"), ("sync_folder", "t-0")])
 def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(operation: str, path_end: str) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -967,7 +967,7 @@ def test_a_corrupt_segment_is_never_served_and_is_repaired(bit: int) -> None:
 
 
 @pytest.mark.rules("19")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

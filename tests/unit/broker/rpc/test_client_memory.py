@@ -113,7 +113,7 @@ def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("has_counters", [True, False])
 def test_bytes_that_the_estimate_misses_count_once_the_process_has_grown(
     has_counters: bool, monkeypatch: pytest.MonkeyPatch
@@ -173,7 +173,7 @@ def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
     run(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
     async def test(served: Served) -> None:
         channel = await served.channel()

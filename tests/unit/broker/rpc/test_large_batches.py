@@ -52,7 +52,7 @@ async def send(cluster: ReplicaWorld, batch: bytearray, name: str = "t") -> Part
     return response.partitions[0]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_batch_in_pieces_gets_memory_only_where_it_may_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,), max_message_bytes="50000000")
@@ -152,7 +152,7 @@ class UnreadCall(Call):
         self.callbacks.append(callback)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_large_batch_is_read_only_when_there_is_memory_for_it() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,), max_message_bytes="50000000", retention_ms="-1", retention_bytes="-1")

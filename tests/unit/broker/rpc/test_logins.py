@@ -71,7 +71,7 @@ def produce_and_read(address: str, **security: Any) -> None:
         assert next(consumer).value == b"1"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_the_sdk_logs_in_and_all_its_calls_have_a_user(mechanism: str, tmp_path: Path) -> None:
     async def test(served: Served) -> None:
@@ -81,7 +81,7 @@ def test_the_sdk_logs_in_and_all_its_calls_have_a_user(mechanism: str, tmp_path:
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_requests_are_decompressed_only_after_a_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     streams, begin = list[object](), zlib.decompressobj
     monkeypatch.setattr(zlib, "decompressobj", lambda **options: streams.append(options) or begin(**options))  # type: ignore
@@ -108,7 +108,7 @@ def test_requests_are_decompressed_only_after_a_login(tmp_path: Path, monkeypatc
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider = IdentityProvider()
     monkeypatch.setattr(KeySet.__init__, "__defaults__", (lambda _: provider.key_set, time.monotonic))
@@ -133,7 +133,7 @@ def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypa
     run(tmp_path, ListenerSecurity(sasl=settings), test, password=None)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("down", ["controllers", "provider"])
 def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     down: str, monkeypatch: pytest.MonkeyPatch
@@ -156,7 +156,7 @@ def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_sdk_speaks_tls(tmp_path: Path) -> None:
     authority = CertificateAuthority.create("Test CA", time.time())
     (tmp_path / "ca.pem").write_bytes(authority.certificate)
@@ -195,7 +195,7 @@ def test_a_wrong_password_is_reported_as_such(tmp_path: Path) -> None:
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_users_can_change_and_remove_their_own_password(mechanism: str, tmp_path: Path) -> None:
     """With the first change, the login of the client that makes it ends. The old password must not stay anywhere."""
@@ -250,7 +250,7 @@ def test_nothing_is_read_from_an_unauthenticated_client(method: str, tmp_path: P
     run(tmp_path, SASL, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_refused_request_is_not_kept(tmp_path: Path) -> None:
     """Python's collector comes only after thousands of calls, and each request may have 32 MiB."""
 

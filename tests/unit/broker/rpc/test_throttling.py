@@ -96,7 +96,7 @@ def test_a_higher_quota_ends_the_wait() -> None:
     run_virtual(main)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("batch_seconds", [1, 5, 30])
 def test_consumers_that_share_a_quota_take_turns_and_keep_to_it(batch_seconds: int) -> None:
     """A first batch is sent whole, however many seconds of the quota it is worth."""
@@ -146,7 +146,7 @@ def test_quiet_producers_have_their_turn_beside_kafka_clients_that_never_leave_t
     run_virtual(main)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_small_requests_in_a_row_need_one_turn_and_the_quota_holds() -> None:
     """A stream reads a request when the one before has begun. The client's time for all of them runs meanwhile."""
 

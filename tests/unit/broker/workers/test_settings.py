@@ -73,7 +73,7 @@ def test_the_port_of_a_controller_in_the_same_process_is_not_among_those_of_work
     assert CombinedConfig.from_properties(combined | {"num.workers": "1"}).broker.worker_ids == ()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_certificate_of_a_node_must_name_its_workers(tmp_path: Path) -> None:
     authority = CertificateAuthority.create("CA", time.time(), uris=["klamm://orders"])
     (tmp_path / "ca-key.pem").write_bytes(authority.key_store)

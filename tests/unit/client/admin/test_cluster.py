@@ -74,7 +74,7 @@ def test_the_cluster() -> None:
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_hung_or_dead_broker_is_passed_over() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         await cluster.brokers[0].kill()

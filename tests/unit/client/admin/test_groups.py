@@ -102,7 +102,7 @@ def test_offsets_are_read_set_and_deleted(cluster: FakeCluster, admin: Admin) ->
     assert {partition: entry and entry.offset for partition, entry in offsets.items()} == {P0: 20, P1: 0}
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_offsets_that_are_not_known_in_time_are_left_out_if_asked_for(cluster: FakeCluster) -> None:
     cluster.partition("orders", 0).leader = None
     with Admin(bootstrap_servers=cluster.bootstrap_servers, request_timeout_ms=600_000) as admin:
@@ -118,7 +118,7 @@ def test_members_are_removed(cluster: FakeCluster, admin: Admin) -> None:
         assert admin.describe_consumer_groups(["g"])["g"].members == ()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_calls_are_tried_again_where_the_coordinator_moves(cluster: FakeCluster, admin: Admin) -> None:
     for call in ("OffsetCommit", "OffsetFetch", "DescribeGroups"):
         cluster.groups.faults.append(GroupFault(call, ErrorCode.NOT_COORDINATOR, times=2))
@@ -165,7 +165,7 @@ def test_the_blocking_consumer_commits_wakes_and_tells_its_listener_in_its_own_t
             read(consumer, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_blocking_consumers_commits_keep_their_order_whatever_kind_they_are(cluster: FakeCluster) -> None:
     with member(cluster, auto_commit_interval_ms=0, max_poll_records=1) as consumer:
         for _ in range(20):
@@ -189,7 +189,7 @@ def test_iterating_commits_what_was_taken_out(cluster: FakeCluster) -> None:
 # --- klamm groups ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> None:
     assert "no groups" in klamm("groups", "list", cluster=cluster).stdout
     cluster.create_topic("gone")
@@ -222,7 +222,7 @@ def test_klamm_groups_list_and_describe(cluster: FakeCluster, admin: Admin) -> N
     assert missing.exit_code == 1 and missing.stderr.startswith("klamm: group 'g'")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -250,7 +250,7 @@ def test_klamm_groups_reset_offsets(
     assert found == printed == dict(enumerate(expected))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_klamm_groups_reset_offsets_of_some_partitions(cluster: FakeCluster, admin: Admin) -> None:
     admin.alter_consumer_group_offsets("g", {P0: 5, P1: 5})
     shift = ["groups", "reset-offsets", "g", "--shift-by", "-3", "--execute"]
@@ -304,7 +304,7 @@ def test_a_removal_whose_answer_was_lost_has_succeeded(cluster: FakeCluster, adm
         admin.delete_consumer_groups(["g"])
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_klamm_consume_in_a_group_of_more_than_there_are_partitions_ends_when_the_others_are_there(
     cluster: FakeCluster,
 ) -> None:

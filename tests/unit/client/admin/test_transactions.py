@@ -69,7 +69,7 @@ def test_fencing_aborts_the_transaction_and_stops_its_producer(
         dead.commit_transaction()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_transaction_that_no_coordinator_knows_can_be_aborted(
     cluster: FakeCluster, admin: Admin, dead: Producer
 ) -> None:
@@ -87,7 +87,7 @@ def test_a_transaction_that_no_coordinator_knows_can_be_aborted(
 
 
 @pytest.mark.rules("B8")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_command_line_names_who_keeps_readers_waiting(cluster: FakeCluster, dead: Producer) -> None:
     shown = klamm("transactions", "find-hanging", cluster=cluster)
     assert shown.exit_code == 0, shown.output
@@ -112,7 +112,7 @@ def test_the_command_line_does_not_advise_to_abort_what_is_committed(cluster: Fa
     assert "klamm status" in shown and "klamm transactions abort" not in shown
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_command_line_aborts_what_hangs_and_nothing_else(cluster: FakeCluster, dead: Producer) -> None:
     producer_id = str(cluster.transactions.by_id["billing"].producer_id)
     where = ("--topic", "orders", "--partition", "1", "--producer-id", producer_id)
@@ -126,7 +126,7 @@ def test_the_command_line_aborts_what_hangs_and_nothing_else(cluster: FakeCluste
     assert again.exit_code == 1 and "has no open transaction in" in again.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_transaction_whose_owner_may_not_be_seen_does_not_count_as_hanging(
     cluster: FakeCluster, admin: Admin, dead: Producer
 ) -> None:
@@ -168,7 +168,7 @@ def values(cluster: FakeCluster, *options: str) -> list[str]:
     return sorted(shown.stdout.split())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_produce_writes_all_lines_or_none(cluster: FakeCluster) -> None:
     written = klamm("produce", "orders", "--transactional", cluster=cluster, stdin=b"a\nb\nc\n")
     assert (written.exit_code, written.stderr) == (0, "Wrote 3 records to orders.\n")
@@ -181,7 +181,7 @@ def test_produce_writes_all_lines_or_none(cluster: FakeCluster) -> None:
     assert klamm("consume", "orders", "--isolation-level", "all", cluster=cluster).exit_code == 2
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_blocking_clients_read_process_and_write(cluster: FakeCluster) -> None:
     cluster.create_topic("invoices", 1)
     servers = cluster.bootstrap_servers

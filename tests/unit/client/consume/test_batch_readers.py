@@ -15,7 +15,7 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.codec import compress
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(("is_damaged", "count"), [(False, 200), (True, 1000)])
 def test_generated_batches_are_read_as_aiokafka_does(is_damaged: bool, count: int) -> None:
     for seed in range(count):

@@ -91,7 +91,7 @@ asyncio.run(with_own_handler())
 
 
 @pytest.mark.parametrize("order", _ORDERS)
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_events_of_a_closed_loop_print_nothing_and_delay_no_others(order: str) -> None:
     paths = [str(Path(__file__).parents[3]), *filter(None, [os.environ.get("PYTHONPATH")])]
     ended = subprocess.run(

@@ -24,7 +24,7 @@ async def is_answered(stub: Any) -> bool:
     return True
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_connection_that_died_silently_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     # The usual pings, but sooner. The relay's kernel acknowledges them, so TCP's own time-out (keepalive_timeout_ms)
     # does not apply, but the one for the ping's answer does.

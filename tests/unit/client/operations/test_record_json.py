@@ -11,6 +11,7 @@ from klamm.client.structs import ConsumerRecord
 CONTENT = st.none() | st.binary(max_size=8) | st.text(max_size=8).map(str.encode)
 
 
+@pytest.mark.job("slow")
 @given(CONTENT, CONTENT, st.lists(st.tuples(st.text(max_size=2), CONTENT), max_size=3), st.integers(-1, 2**63 - 1))
 def test_a_line_loses_nothing(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]], timestamp: int

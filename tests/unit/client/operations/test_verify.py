@@ -187,7 +187,7 @@ def test_replicas_may_be_compacted_to_any_degree() -> None:
 
 @pytest.mark.parametrize("when", range(6))
 @pytest.mark.parametrize("cleaned", [(1,), (2, 3), (1, 2, 3)])
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_compaction_may_act_on_records_that_come_during_the_walk(when: int, cleaned: tuple[int, ...]) -> None:
     replicas = compacted_replicas()
 

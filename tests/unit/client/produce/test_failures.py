@@ -156,7 +156,7 @@ def test_a_transaction_that_nobody_ends_is_reported(cluster: FakeCluster, caplog
     assert "transaction_aborted_by_close" in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_many_failures_fill_neither_the_log_nor_the_memory(caplog: pytest.LogCaptureFixture) -> None:
     failures = Failures()
     error = InvalidRecordError("no key")

@@ -13,7 +13,7 @@ from harness.serialization import canned_registry
 from klamm.client import AsyncProducer, Producer, SchemaRegistryError
 from klamm.schemas import Registry
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 SCHEMA = r'{"subject": "orders-value", "id": 1, "version": 1, "schema": "\"string\""}'
 

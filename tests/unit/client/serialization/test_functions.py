@@ -91,7 +91,7 @@ def test_blocking_clients_refuse_async_functions() -> None:
             consumer(group_id="billing", key_deserializer=parse_later)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("status", "body", "expected"),
     [

@@ -70,8 +70,7 @@ async def main() -> None:
 OPTIONS = {"mypy": ["--strict", "--follow-imports=silent"], "pyright": ["--pythonpath", sys.executable]}
 
 
-@pytest.mark.slow
-@pytest.mark.full(keep=1)
+@pytest.mark.job("sdk")
 @pytest.mark.parametrize("checker", ["pyright", "mypy"])
 def test_exactly_the_mistakes_are_flagged(checker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # otherwise it asks PyPI for a newer version

@@ -70,7 +70,7 @@ with stopped_by_signals(lambda: print("stopped")):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_sigterm_ends_a_forked_child_and_still_stops_the_parent() -> None:
     output = subprocess.check_output([sys.executable, "-c", FORKING_SERVICE], text=True)
     assert output.split() == [str(-signal.SIGTERM), "stopped"]

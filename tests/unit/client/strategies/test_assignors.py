@@ -82,12 +82,14 @@ def groups(draw: st.DrawFn, *, alike: bool) -> list[AssignableMember]:
     ]
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40)
 @given(counts, groups(alike=False))
 def test_range_gives_what_kafka_pythons_gives(found: dict[str, int], members: list[AssignableMember]) -> None:
     assert RangePartitionAssignor().assign(found, members) == theirs(TheirRange, found, members)
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40)
 @given(counts, groups(alike=True))
 def test_round_robin_gives_what_kafka_pythons_gives(found: dict[str, int], members: list[AssignableMember]) -> None:
@@ -103,6 +105,7 @@ def test_round_robin_skips_members_that_are_not_subscribed() -> None:
     }
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40)
 @given(counts, groups(alike=True))
 def test_a_first_sticky_assignment_is_kafka_pythons(found: dict[str, int], members: list[AssignableMember]) -> None:
@@ -145,6 +148,7 @@ def sticky_members(
     return made
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40)
 @given(st.data(), st.booleans(), st.booleans())
 def test_sticky_assignments_are_complete_even_and_keep_what_they_can(
@@ -177,6 +181,7 @@ def test_sticky_assignments_are_complete_even_and_keep_what_they_can(
         assert len(set(had) & set(after[entry.member_id])) >= min(len(had), share)
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40)
 @given(counts, groups(alike=False), groups(alike=False))
 def test_a_cooperative_partition_is_never_given_while_another_has_it(

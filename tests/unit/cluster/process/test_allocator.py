@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 MEGABYTES_A_TURN = 6
 TURNS = 200

@@ -12,7 +12,7 @@ import grpc
 import pytest
 from klamm.cluster.process.node_main import run_to_the_end
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 async def stop_during_a_call(turns: int) -> int:

@@ -23,7 +23,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_lock_of_either_kind_is_seen_and_its_holder_named(tmp_path: Path, kind: str) -> None:
     path = tmp_path / ".lock"
@@ -42,7 +42,7 @@ def test_a_lock_of_either_kind_is_seen_and_its_holder_named(tmp_path: Path, kind
     assert user_of(str(path)) == "another process"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("kind", KINDS)
 def test_other_programs_see_our_lock_until_it_is_released(tmp_path: Path, kind: str) -> None:
     path = str(tmp_path / ".lock")

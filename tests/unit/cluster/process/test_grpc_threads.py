@@ -29,7 +29,7 @@ def test_only_versions_that_were_tried_and_never_against_the_operator(
     assert environment.get(VARIABLE) == after
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_installed_version_knows_the_experiments_that_are_set() -> None:
     variables: dict[str, str] = {}
     read_without_pool(variables, grpc.__version__)

@@ -9,7 +9,7 @@ import sys
 import pytest
 from klamm.cluster.process.hidden_package import hidden_package
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def test_a_package_is_hidden_only_within_the_block(monkeypatch: pytest.MonkeyPatch) -> None:

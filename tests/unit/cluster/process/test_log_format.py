@@ -56,7 +56,7 @@ def test_a_very_long_message_is_cut() -> None:
     assert text.endswith("g... (1000006 characters)")
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("closed", [False, True])
 def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
     """The output may go to a file on a full disk, which must not end the node."""
@@ -67,7 +67,7 @@ def test_a_node_serves_even_if_its_starter_reads_nothing(closed: bool) -> None:
 
 
 @pytest.mark.hole("30-quiet-audit-trail")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_quiet_log_still_has_the_audit_trail() -> None:
     """Many containers ask for the level WARN."""
     program = (

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 from klamm.cluster.process.long_lived import FEWEST, LongLivedReplicas
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 class Replica:

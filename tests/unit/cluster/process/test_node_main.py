@@ -10,7 +10,7 @@ import pytest
 from klamm import __version__
 from klamm.proto.build_info import BUILD, VERSION_LINE
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 NODE = """
 import argparse, asyncio, sys

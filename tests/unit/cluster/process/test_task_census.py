@@ -25,7 +25,7 @@ def test_a_process_without_tasks() -> None:
     assert census([], 7) == "tasks=0 blocks=7 kinds="
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_tables_are_counted_in_classes_with_and_without_slots() -> None:
     gc.collect()
     before, traffic, recovery = table_sizes(), Traffic(), Recovery(unset_topics=frozenset("abc"))

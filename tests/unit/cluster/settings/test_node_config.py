@@ -89,6 +89,7 @@ def test_a_file_may_have_javas_encoding(tmp_path: Path, encoding: str) -> None:
     assert read_properties(tmp_path / "file") == {"a": "ü"}
 
 
+@pytest.mark.job("slow")
 @given(st.text(max_size=30).map(str.strip))
 def test_a_value_that_is_written_is_read_again(value: str) -> None:
     assert parse_properties(properties_text({"a": value, "b": "1"})) == {"a": value, "b": "1"}
@@ -156,6 +157,7 @@ def test_malformed_values_raise_value_error(parse, text: str) -> None:  # type: 
         parse(text)
 
 
+@pytest.mark.job("slow")
 @given(st.text(max_size=200))
 def test_any_text_is_read_or_refused(text: str) -> None:
     try:

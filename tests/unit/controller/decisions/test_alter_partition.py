@@ -33,7 +33,7 @@ def test_a_leader_shrinks_and_expands() -> None:
     assert list(cluster.partition("a").isr) == [1, 2, 3]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_isr_it_has_already_is_no_change() -> None:
     cluster = three()
     offset = cluster.image.end_offset

@@ -121,7 +121,7 @@ def altered(cluster: Any, resource: dict[str, Any], *configs: dict[str, Any]) ->
     return outcome
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_list_of_very_many_words_is_refused_at_once() -> None:
     """Every controller parses the list, and does nothing else in that time."""
     cluster = cluster_of(1)

@@ -9,7 +9,7 @@ from klamm.controller.decisions.state import ControllerState, apply
 from klamm.proto.command_pb2 import Command
 from simulator.old_journals import digest_of, read
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 JOURNALS = Path(__file__).with_name("old_journals.bin")
 

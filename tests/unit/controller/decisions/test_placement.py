@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -15,6 +16,7 @@ def spread(counts: Counter[int], brokers: int) -> int:
     return max(values) - min(values)
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=60, deadline=None)
 @given(
     brokers=st.integers(1, 9),
@@ -34,6 +36,7 @@ def test_leaders_and_replicas_are_spread_evenly(
     assert placed == ReplicaPlacer(image, seed).place(partitions, replication_factor)
 
 
+@pytest.mark.job("slow")
 @settings(max_examples=40, deadline=None)
 @given(
     racks=st.lists(st.sampled_from("abc"), min_size=2, max_size=8),

@@ -40,6 +40,7 @@ def test_large_answers_push_out_more(monkeypatch: pytest.MonkeyPatch) -> None:
     assert responses.size_bytes == 0
 
 
+@pytest.mark.job("slow")
 @given(
     st.lists(st.integers(0, 30), max_size=80),
     st.integers(0, 80),

@@ -47,7 +47,7 @@ def test_a_command_of_a_newer_version_is_not_decided_by_the_rules_of_this_one() 
     assert machine.image.end_offset == 0
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_snapshot_is_wanted_after_as_many_records_as_it_would_have() -> None:
     cluster, machine = cluster_of(1, 2, 3), MetadataStateMachine(MetadataLog())
     machine.restore(cluster.state.snapshot())
@@ -186,6 +186,7 @@ BUSY = busy_cluster()
 LAST = BUSY.last_command.SerializeToString()
 
 
+@pytest.mark.job("slow")
 @given(st.binary(max_size=200))
 def test_any_bytes_are_an_answer(command: bytes) -> None:
     applied = apply(BUSY.state, command)
@@ -193,6 +194,7 @@ def test_any_bytes_are_an_answer(command: bytes) -> None:
     assert applied.response.error_code != ErrorCode.UNKNOWN_SERVER_ERROR
 
 
+@pytest.mark.job("slow")
 @given(st.integers(0, len(LAST) - 1), st.integers(1, 255), st.integers(0, len(LAST)))
 def test_a_damaged_command_is_an_answer(position: int, flip: int, length: int) -> None:
     damaged = bytearray(LAST)
@@ -244,7 +246,7 @@ print(state.snapshot().hex())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_another_process_with_other_hashes_makes_the_same_state(monkeypatch: pytest.MonkeyPatch) -> None:
     commands: list[bytes] = []
     send = MetadataCluster.send
@@ -285,6 +287,7 @@ def test_a_damaged_snapshot_is_an_error(data: bytes) -> None:
         ControllerState.restore(data)
 
 
+@pytest.mark.job("slow")
 @pytest.mark.rules("25")
 @given(st.binary(max_size=100))
 def test_other_bytes_are_no_snapshot(data: bytes) -> None:

@@ -304,7 +304,7 @@ def _key(partition: PartitionImage) -> PartitionKey:
     return (partition.topic_id, partition.partition)
 
 
-TestRule1And7And9And19OverRandomCommands = pytest.mark.slow(ControllerCommands.TestCase)
+TestRule1And7And9And19OverRandomCommands = pytest.mark.job("slow")(ControllerCommands.TestCase)
 TestRule1And7And9And19OverRandomCommands.settings = settings(
     max_examples=200, stateful_step_count=40, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

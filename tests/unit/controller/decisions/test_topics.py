@@ -142,7 +142,7 @@ def test_a_topic_id_is_taken_as_given_and_only_once() -> None:
     assert create("b").error_code == ErrorCode.INVALID_REQUEST
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_largest_topic_fits_and_one_more_partition_in_the_same_command_does_not() -> None:
     cluster = cluster_of(1)
     big = pb.CreatableTopic(name="big", num_partitions=10_000, replication_factor=1)
@@ -168,7 +168,7 @@ def placed(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return counts
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_command_that_is_far_too_large_ends_as_soon_as_that_is_known(placed: list[int]) -> None:
     cluster = cluster_of(1)
     topics = [pb.CreatableTopic(name=f"t{n}", num_partitions=10_000, replication_factor=1) for n in range(10_000)]
@@ -311,7 +311,7 @@ def test_what_can_be_wrong_with_more_partitions(
     assert len(cluster.image.topics["a"].partitions) == 2
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_far_too_many_new_partitions_end_the_command_as_soon_as_that_is_known(placed: list[int]) -> None:
     cluster = cluster_of(1)
     topics = [pb.CreatableTopic(name=f"t{n}", num_partitions=1, replication_factor=1) for n in range(20)]

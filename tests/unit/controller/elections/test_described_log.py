@@ -48,6 +48,7 @@ LOGS = st.builds(
 )
 
 
+@pytest.mark.job("slow")
 @given(LOGS, LOGS, NUMBERS)
 def test_a_description_that_makes_no_sense_raises_nothing(one: ReplicaLog, other: ReplicaLog, epoch: int) -> None:
     first, second = DescribedLog.from_message(one).before_epoch(epoch), DescribedLog.from_message(other)

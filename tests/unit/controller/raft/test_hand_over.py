@@ -178,7 +178,7 @@ def test_a_follower_campaigns_at_once_if_its_leader_asks() -> None:
     assert [(vote.term, vote.pre_vote) for vote in votes] == [(2, False), (2, False)]
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_another_controller_leads_without_a_time_out(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()

@@ -300,7 +300,7 @@ def test_row_05_a_node_that_was_cut_off_does_not_depose_the_leader(monkeypatch: 
 # Row 6: a leader that is cut off believes for 30 seconds that it leads.
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_row_06_a_leader_without_a_majority_steps_down(monkeypatch: pytest.MonkeyPatch) -> None:
     with library_clock(monkeypatch) as clock:
         released = ReleasedNode()
@@ -584,7 +584,7 @@ def test_an_old_snapshot_takes_no_newer_entries_away() -> None:
 # Beyond the table: importing the library breaks socket.inet_ntop for the whole process on any system but Windows.
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(("module", "works"), [("pysyncobj.syncobj", False), ("klamm.controller.raft.node", True)])
 def test_the_import_leaves_the_socket_module_as_it_was(module: str, works: bool) -> None:
     program = f"import {module}, socket; print(socket.inet_ntop(socket.AF_INET6, bytes(15) + bytes([1])))"

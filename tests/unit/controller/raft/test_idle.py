@@ -11,7 +11,7 @@ from klamm.controller.raft.node import RaftNode
 from simulator.worlds.quorum import QuorumWorld
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, Quorum, run_quorum
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 HEARTBEATS = 100
 REST_SECONDS = 0.3

@@ -88,7 +88,7 @@ def test_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed: int) ->
     assert reopen(disk) == found
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_torn_end_that_was_never_synced_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
@@ -121,7 +121,7 @@ def test_a_cut_end_takes_new_entries() -> None:
 
 
 @pytest.mark.rules("25")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)

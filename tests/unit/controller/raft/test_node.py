@@ -41,7 +41,7 @@ from simulator.worlds.quorum import LogMachine
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, QUICK, Quorum, run_quorum
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_commands_are_applied_on_every_node_and_answered(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -62,7 +62,7 @@ def test_commands_are_applied_on_every_node_and_answered(tmp_path: Path) -> None
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_version_of_all_is_that_of_the_oldest_once_all_were_heard(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start(0, 1, decision_version=7)
@@ -92,7 +92,7 @@ def test_a_follower_says_who_leads(tmp_path: Path) -> None:
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_leader_dies_and_another_takes_over_with_all_that_was_acked(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -112,7 +112,7 @@ def test_the_leader_dies_and_another_takes_over_with_all_that_was_acked(tmp_path
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_everything_is_there_after_a_restart_of_all_and_with_snapshots(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -134,7 +134,7 @@ def test_everything_is_there_after_a_restart_of_all_and_with_snapshots(tmp_path:
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_leadership_is_announced_once_all_before_it_is_applied(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -166,7 +166,7 @@ def test_leadership_is_announced_once_all_before_it_is_applied(tmp_path: Path) -
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_command_without_a_majority_has_an_unknown_outcome_and_the_leader_steps_down(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -200,7 +200,7 @@ def test_a_single_controller_is_a_quorum(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_wiped_controller_waits_for_the_operator_and_comes_back(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -334,7 +334,7 @@ class FullDisk(DiskFiles):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_node_on_a_full_disk_leaves_the_quorum_and_comes_back_by_itself(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         disk = FullDisk()
@@ -360,7 +360,7 @@ def test_a_node_on_a_full_disk_leaves_the_quorum_and_comes_back_by_itself(tmp_pa
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_only_controller_goes_on_when_its_disk_has_space_again(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         disk = FullDisk()
@@ -429,7 +429,7 @@ def test_a_state_machine_that_raises_stops_the_node(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -483,7 +483,7 @@ def test_two_quorums_do_not_mix(tmp_path: Path) -> None:
     run_quorum(tmp_path, test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_controller_that_was_told_of_other_voters_takes_no_part(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -541,7 +541,7 @@ async def _leader_of_many_commands(quorum: Quorum) -> tuple[RaftNode, int]:
         return leader, term
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("tick_s", [0.001, 0.005, 0.5])
 def test_a_node_whose_timers_fire_early_goes_on(tmp_path: Path, tick_s: float) -> None:
     """Such a timer once broke every later step, or was the last one: the node never reported its lost leadership."""
@@ -590,7 +590,7 @@ def test_a_node_ends_when_who_hears_of_its_roles_breaks(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, nodes=1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_neither_an_election_nor_a_commit_waits_for_a_heartbeat_or_for_silence(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -603,7 +603,7 @@ def test_neither_an_election_nor_a_commit_waits_for_a_heartbeat_or_for_silence(t
     run_quorum(tmp_path, test, config=NO_HEARTBEATS)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_connection_to_a_leader_breaks_and_its_silence_is_not_waited_for(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()

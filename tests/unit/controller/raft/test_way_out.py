@@ -13,7 +13,7 @@ from klamm.controller.format import main as format_command
 from klamm.controller.raft.contract import WAY_OUT
 from klamm.controller.raft.quorum_folder import MARKER
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def test_the_command_for_a_node_that_was_started_by_hand(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

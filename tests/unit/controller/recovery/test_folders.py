@@ -78,7 +78,7 @@ class _DyingDisk(MemoryDisk):
 
 
 @pytest.mark.rules("43")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_recovery_that_is_interrupted_anywhere_can_be_repeated() -> None:
     for operations in count():
         disk = _DyingDisk(Random(operations))

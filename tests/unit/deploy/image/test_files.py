@@ -16,7 +16,7 @@ from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 DEPLOY = ROOT / "deploy"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from klamm.deploy.image import health
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 class Node(BaseHTTPRequestHandler):

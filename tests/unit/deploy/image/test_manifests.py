@@ -54,7 +54,7 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
     return start_pod
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @both
 def test_the_pods_are_one_closed_cluster_to_which_brokers_can_be_added(
     make: Callable[[], list[Manifest]], start: Start

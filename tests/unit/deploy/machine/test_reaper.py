@@ -15,7 +15,7 @@ from harness.waiting import wait_for
 from klamm.deploy.machine import reaper
 from klamm.deploy.machine.node_process import ProcessIdentity, ProcessState
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 OWNER = """
 import sys

@@ -16,7 +16,7 @@ import pytest
 from harness.described_process.__main__ import EXIT_CODE
 from klamm.deploy.machine.launch_order import LaunchOrder
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 TESTS = Path(__file__).parents[3]
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(TESTS), "GRPC_VERBOSITY": "ERROR"}

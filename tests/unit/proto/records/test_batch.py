@@ -128,12 +128,14 @@ def test_every_truncation_is_refused() -> None:
             check_produced_batch(batch[:end], size_bytes_max=SIZE_MAX)
 
 
+@pytest.mark.job("slow")
 @given(st.binary(max_size=200))
 def test_random_bytes_raise_our_errors_and_nothing_else(data: bytes) -> None:
     with pytest.raises(KafkaError):
         check_produced_batch(data, size_bytes_max=SIZE_MAX)
 
 
+@pytest.mark.job("slow")
 @given(st.integers(0, 8 * HEADER_SIZE), st.integers(0, 7))
 def test_a_flipped_bit_is_seen_or_lies_before_the_crc(position: int, bit: int) -> None:
     batch = bytearray(build(8))

@@ -129,6 +129,7 @@ def encoded(rows: list[Row]) -> list[bytes]:
     return records
 
 
+@pytest.mark.job("slow")
 @given(ROWS, st.integers(1, 50))
 def test_what_a_producer_writes_is_read_as_it_is(rows: list[Row], step: int) -> None:
     records = encoded(rows)
@@ -138,7 +139,7 @@ def test_what_a_producer_writes_is_read_as_it_is(rows: list[Row], step: int) -> 
     assert check(data, len(records)) == check(b"header" + data, len(records), 6, step) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @given(ROWS, ROWS, st.integers(1, 50))
 def test_records_end_where_their_batch_ends_whatever_follows(rows: list[Row], more: list[Row], step: int) -> None:
     records, others = encoded(rows), b"".join(encoded(more))
@@ -152,6 +153,7 @@ def test_records_end_where_their_batch_ends_whatever_follows(rows: list[Row], mo
         check(b"header" + data + records[-1], count + 1, 6, step, end)
 
 
+@pytest.mark.job("slow")
 @given(ROWS, st.data())
 def test_what_is_damaged_is_read_alike_or_refused_alike(rows: list[Row], choice: st.DataObject) -> None:
     records = encoded(rows)
@@ -171,7 +173,7 @@ def test_what_is_damaged_is_read_alike_or_refused_alike(rows: list[Row], choice:
     assert found == expected
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("value", [b"x" * 10, b"x" * 100])
 @pytest.mark.parametrize("count", [63, 64, 65, 8191, 8192, 8193, 16_400, 40_000])
 def test_offsets_of_any_length_are_known(count: int, value: bytes) -> None:
@@ -184,7 +186,7 @@ def test_offsets_of_any_length_are_known(count: int, value: bytes) -> None:
         records[wrong] = record(wrong, time=wrong // 7, value=value)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_records_and_headers_count_in_a_step() -> None:
     """A broker serves other requests between two steps, so none of them may take long."""
     headers = b"".join(record(number, headers=[(b"h", b"")] * 900) for number in range(200))
@@ -207,6 +209,7 @@ def test_no_step_reads_very_many_headers() -> None:
         check(record(0, headers=[(b"", b"")] * 5_000, longer_by=1) + record(1), 2)
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.integers(64, 8191), min_size=2, max_size=80), st.booleans(), st.integers(0, 79))
 def test_times_of_two_bytes_are_known_in_any_order(times: list[int], is_sorted: bool, swapped: int) -> None:
     if is_sorted:
@@ -217,6 +220,7 @@ def test_times_of_two_bytes_are_known_in_any_order(times: list[int], is_sorted: 
     assert check(data, len(times)) == decode(data, len(times))
 
 
+@pytest.mark.job("slow")
 @given(ROWS, st.data())
 def test_what_is_taken_can_be_read_by_the_codec(rows: list[Row], choice: st.DataObject) -> None:
     """Otherwise a record could stop every consumer, and the compaction of its topic."""

@@ -37,7 +37,7 @@ def test_what_was_compressed_comes_back_up_to_the_bound(codec: int) -> None:
 
 
 @pytest.mark.hole("CVE-2023-34455")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_bomb_takes_no_more_memory_than_is_allowed(codec: int) -> None:
     bomb = compress(bytes(1 << 25), codec)
     tracemalloc.start()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tracemalloc
 from contextlib import suppress
 
+import pytest
 from harness.generated_records import Row, keys_in, records_of, rows, steps
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,6 +13,7 @@ from klamm.proto.errors import CorruptRecordError
 from klamm.proto.records.scan import scan_records, timestamp_delta_at, write_varint
 
 
+@pytest.mark.job("slow")
 @given(rows)
 def test_it_finds_what_the_scan_finds(content: list[Row]) -> None:
     records = records_of(content)
@@ -26,6 +28,7 @@ def test_numbers_of_one_two_and_three_bytes() -> None:
         assert keys_in(write_varint(len(body)) + body, 1) == [(number, b"k" * number, True)]
 
 
+@pytest.mark.job("slow")
 @given(rows, st.integers(-(2**62), 2**62))
 def test_only_the_timestamp_delta_changes(content: list[Row], by_ms: int) -> None:
     def moved(records: bytes, by_ms: int) -> bytes:
@@ -37,6 +40,7 @@ def test_only_the_timestamp_delta_changes(content: list[Row], by_ms: int) -> Non
     assert moved(moved(records, by_ms), -by_ms) == records
 
 
+@pytest.mark.job("slow")
 @given(st.lists(st.sampled_from([b"\0", b"\1", b"\x0c", b"\x80", b"\xfe" + b"\xff" * 8, b"\x7f"]), max_size=12))
 def test_other_bytes_raise_a_decode_error_and_nothing_else(parts: list[bytes]) -> None:
     with suppress(CorruptRecordError):

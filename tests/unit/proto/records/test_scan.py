@@ -15,12 +15,14 @@ from klamm.proto.records.scan import (
 )
 
 
+@pytest.mark.job("slow")
 @given(st.integers(-(2**63), 2**63 - 1), st.binary(max_size=3))
 def test_varints_come_back(value: int, before: bytes) -> None:
     data = before + write_varint(value)
     assert read_varint(data, len(before)) == (value, len(data))
 
 
+@pytest.mark.job("slow")
 @given(rows)
 def test_records_are_found_where_the_codec_put_them(content: list[Row]) -> None:
     data = records_of(content)
@@ -33,6 +35,7 @@ def test_records_are_found_where_the_codec_put_them(content: list[Row]) -> None:
     assert [timestamp_delta_at(data, start) for start, *_ in found] == [row[0] - content[0][0] for row in content]
 
 
+@pytest.mark.job("slow")
 @given(rows, st.data())
 def test_bytes_that_lie_raise_a_decode_error_and_nothing_else(content: list[Row], data: st.DataObject) -> None:
     good = records_of(content)

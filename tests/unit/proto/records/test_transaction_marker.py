@@ -25,6 +25,7 @@ def test_the_bytes_are_those_of_kafka() -> None:
     assert (record.key, record.value, record.timestamp) == (key, value, 1_000)
 
 
+@pytest.mark.job("slow")
 @given(
     st.builds(
         TransactionMarker,

@@ -16,7 +16,7 @@ from harness.avro_schemas import Pair, by_fastavro, count, is_read_rightly, pair
 from klamm.schemas.avro import check, codec
 from klamm.schemas.schema import Schema
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @functools.cache

@@ -19,7 +19,7 @@ import pytest
 from klamm.schemas import json_schema
 from klamm.schemas.schema import Direction, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 PAIRS = int(os.environ.get("JSON_SCHEMA_PAIRS", "40"))
 NAMES = ["a", "b", "ab"]

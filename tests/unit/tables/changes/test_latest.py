@@ -16,7 +16,7 @@ from klamm.tables.changes.latest import Latest
 from klamm.tables.changes.reader import ChangeReader, are_envelopes
 from klamm.tables.decoding import Decoder
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def latest(
@@ -38,7 +38,7 @@ def event(operation: str, after: Any = None, lsn: int = 1) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("form", ["schemas", "plain", "flattened"])
-@pytest.mark.parametrize("seeds", [1, pytest.param(20, marks=pytest.mark.full)])
+@pytest.mark.parametrize("seeds", [1, pytest.param(20, marks=pytest.mark.job("long"))])
 def test_the_rows_are_those_of_the_database(form: str, seeds: int, caplog: pytest.LogCaptureFixture) -> None:
     for seed in range(seeds):
         database = Database(form, partition_count=3 - seed % 3, chance=Random(seed))

@@ -28,7 +28,7 @@ from klamm.tables.formats.avro import columns, schema_for
 
 NOON = datetime(2026, 1, 31, 12)
 ID = UUID(int=2**127 + 5)
-FEW_OR_MANY = [10, pytest.param(150, marks=pytest.mark.full)]
+FEW_OR_MANY = [10, pytest.param(150, marks=pytest.mark.job("long"))]
 
 
 def record(name: str = "R", /, **fields: Any) -> dict[str, Any]:
@@ -173,7 +173,7 @@ def test_malformed_records_are_named_at_once_with_the_problems_that_they_have_al
     assert problems_of([good, *bad, good]) == expected
 
 
-@pytest.mark.full
+@pytest.mark.job("tables")
 def test_a_schema_that_doubles_at_each_level_gets_fewer_levels() -> None:
     node = record("R0")
     for level in range(40):
@@ -213,7 +213,7 @@ def is_same(value: Any, expected: Any, schema: Type, outer: tuple[Type, ...] = (
     return type(value) is type(expected) and (value == expected or repr(value) == repr(expected))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("count", FEW_OR_MANY)
 def test_generated_records_are_those_of_fastavro_and_damage_stays_in_its_record(count: int) -> None:
     for pair in pairs(count):
@@ -269,7 +269,7 @@ def nested(kind: str, arrow_type: pa.DataType, values: Any) -> tuple[pa.DataType
     return getattr(pa, kind)(arrow_type), st.lists(values, max_size=2)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("count", FEW_OR_MANY)
 def test_a_frame_comes_back(count: int) -> None:
     kinds = st.lists(st.sampled_from(["struct", "map", "pair", "list_", "large_list", "list_view"]), max_size=3)

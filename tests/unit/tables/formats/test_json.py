@@ -18,7 +18,7 @@ INTEGER, NUMBER, STRING = {"type": "integer"}, {"type": "number"}, {"type": "str
 TIME = STRING | {"format": "date-time"}
 MONEY = NUMBER | {"format": "decimal(5,2)"}
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
-EXAMPLES = pytest.mark.parametrize("examples", [5, pytest.param(100, marks=pytest.mark.full)])
+EXAMPLES = pytest.mark.parametrize("examples", [5, pytest.param(100, marks=pytest.mark.job("long"))])
 
 
 def closed(**properties: Any) -> dict[str, Any]:
@@ -106,7 +106,7 @@ def test_properties_that_an_open_schema_does_not_name_are_kept() -> None:
         codec.encode(pa.array([more], codec.type))
 
 
-@pytest.mark.full
+@pytest.mark.job("tables")
 def test_references_that_multiply_give_few_columns() -> None:
     levels = {f"l{n}": closed(**{name: {"$ref": f"#/$defs/l{n + 1}"} for name in "abcde"}) for n in range(15)}
     assert len(str(of({"$ref": "#/$defs/l0", "$defs": levels | {"l15": INTEGER}}).type)) < 100_000
@@ -205,7 +205,7 @@ def plain(value: Any, kind: pa.DataType) -> Any:
     return value.isoformat() if isinstance(value, date) else float(value) if isinstance(value, Decimal) else value
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @EXAMPLES
 def test_generated_frames_come_back(examples: int) -> None:
     @settings(max_examples=examples)
@@ -220,7 +220,7 @@ def test_generated_frames_come_back(examples: int) -> None:
     check()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @EXAMPLES
 def test_damaged_records_are_refused_or_read_like_the_reference(examples: int) -> None:
     codec = of(closed(i=INTEGER, n=NUMBER, l={"type": "array", "items": STRING}))

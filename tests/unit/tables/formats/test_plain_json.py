@@ -17,7 +17,7 @@ from klamm.tables.formats import BadRecordsError, json_reader
 from klamm.tables.formats.json_shape import FIELDS_MAX
 from klamm.tables.formats.plain_json import PlainJson, infer
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 def encoded(*records: Any) -> pa.BinaryArray:
@@ -39,7 +39,7 @@ def decode(reader: PlainJson, record: Any) -> dict[str, Any]:
     return {name: value for name, value in many[7].as_py().items() if value is not None}
 
 
-@pytest.mark.parametrize("examples", [20, pytest.param(200, marks=pytest.mark.full)])
+@pytest.mark.parametrize("examples", [20, pytest.param(200, marks=pytest.mark.job("long"))])
 def test_a_record_gives_its_own_values_whatever_the_sample_or_is_refused(examples: int) -> None:
     @settings(max_examples=examples, deadline=None)
     @given(st.lists(RECORDS, max_size=12), st.lists(RECORDS, max_size=3))

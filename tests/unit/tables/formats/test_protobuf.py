@@ -15,7 +15,7 @@ from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from klamm.tables.formats import NUMBER, BadRecordsError, protobuf, protobuf_types
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 IMPORTS = "".join(
     f'import "google/protobuf/{each}.proto";' for each in ["timestamp", "duration", "wrappers", "struct", "empty"]
@@ -195,7 +195,7 @@ def check_against_google(schema, message_class, dice, indexes=(0,)):
     return array
 
 
-@pytest.mark.full(keep=1)
+@pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("examples", [5, 100])
 def test_generated_schemas_and_records_agree_with_googles_parser(examples):
     @settings(max_examples=examples, phases=[Phase.generate], suppress_health_check=list(HealthCheck))

@@ -8,7 +8,7 @@ import sys
 import pytest
 from klamm.transport.tls.authority import CertificateAuthority
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 NOW_S = 1_800_000_000
 PROGRAM = """

@@ -16,7 +16,7 @@ from klamm.transport.tls.certificates import Certificates, TlsFiles
 from klamm.transport.tls.names import certificate_names
 from klamm.transport.tls.ssl_contexts import ServerContexts, client_context
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 NOW_S = time.time()
 OLD_CA = CertificateAuthority.create("Old CA", NOW_S)

@@ -179,6 +179,7 @@ def test_the_map_is_bounded_and_says_so() -> None:
     assert not offsets.is_replaced(b"a", 10**15)
 
 
+@pytest.mark.job("slow")
 @given(
     st.lists(st.tuples(st.sampled_from([b"", b"a", LONG, LONG + b"!"]), st.sampled_from([1, 7, 4095, 4096, 10**14]))),
     st.integers(0, 5000),

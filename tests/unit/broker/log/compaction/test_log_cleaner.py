@@ -158,7 +158,7 @@ class Model:
                 assert record.offset in kept, "the last record of a key is gone"
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(25))
 def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:
     random = Random(seed)
@@ -526,7 +526,7 @@ def test_a_record_that_cannot_be_decoded_makes_a_log_uncleanable_and_is_said_onc
     assert disk.log.compaction.uncleanable is None
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("operation", ["open", "pread", "pwrite", "truncate", "sync", "sync_folder", "replace"])
 @pytest.mark.parametrize("skip", range(0, 12, 2))
 def test_a_disk_that_fails_once_leaves_the_log_intact(operation: str, skip: int) -> None:
@@ -583,7 +583,7 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
 
 
 @pytest.mark.rules("18")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power cut", "another power cut"]
 )
@@ -626,7 +626,7 @@ def test_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(power: bool
 # -- changes of the log while it is cleaned
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_whatever_is_done_to_the_log_during_a_swap_wins() -> None:
     """The log is truncated, emptied or shortened by retention between the steps of a swap, with a crash after each."""
     for change in ("truncate", "start over", "retain", "delete", "append"):
@@ -711,7 +711,7 @@ def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_intact
     check_invariants(again.log)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_reads_go_on_while_a_log_is_cleaned() -> None:
     disk = filled()
     disk.flush()
@@ -730,7 +730,7 @@ def test_reads_go_on_while_a_log_is_cleaned() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_batch_as_large_as_a_segment_is_cleaned() -> None:
     disk = CleanedDisk(config=replace(COMPACTED, segment_bytes=1 << 20))
     big = keyed_batch([(b"key-%d" % index, b"x" * 100) for index in range(5_000)])

@@ -227,7 +227,7 @@ class Keyed:
 
 
 @pytest.mark.rules("T18")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(10))
 def test_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last_of_each_key(seed: int) -> None:
     random = Random(seed)
@@ -260,7 +260,7 @@ def test_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last
 
 
 @pytest.mark.rules("18")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("power", [False, True])
 def test_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) -> None:
     original = CleanedDisk(config=SMALL)
@@ -292,7 +292,7 @@ def test_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) 
     assert steps > 30
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_the_records_of_a_million_aborted_transactions_are_known_a_few_at_a_time() -> None:
     count = 100_000
     transactions = ((AbortMarker(number % 50, 2 * number, 2 * number + 1, 2 * number + 2)) for number in range(count))

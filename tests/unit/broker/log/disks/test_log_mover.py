@@ -90,7 +90,7 @@ def test_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segment
 
 
 @pytest.mark.rules("46")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("loses_power", [False, True])
 def test_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_power: bool) -> None:
     async def crashes(before: FakeFileSystem, changes: int) -> bool:

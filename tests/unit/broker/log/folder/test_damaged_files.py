@@ -142,7 +142,7 @@ def damages(
 
 
 @pytest.mark.rules("40")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("stop", STOPS)
 def test_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
     intact, older = stopped(stop), _history(stop)[1]
@@ -267,7 +267,7 @@ def check_all(manager: LogManager) -> None:
 
 
 @pytest.mark.rules("40")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
     intact = stopped("clean")
     manager = opened(intact)
@@ -856,7 +856,7 @@ def test_a_young_log_gets_its_topic_id_back_from_its_state_file() -> None:
 
 
 @pytest.mark.rules("24")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("stop", STOPS)
 def test_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
     expected, disk = content(opened(stopped(stop)).logs[KEY]), stopped(stop)

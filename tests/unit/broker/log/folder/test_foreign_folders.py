@@ -260,7 +260,7 @@ def test_a_log_start_that_nothing_confirms_explains_no_deletion(stop: str, check
         disk.crash()
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("has_checked_file", [False, True])
 def test_a_power_cut_during_the_first_checkpoint_of_a_log_raises_no_doubt(has_checked_file: bool) -> None:
     for changes in count():

@@ -127,7 +127,7 @@ def test_a_start_reports_progress_while_it_recovers_one_long_log(place: Place, m
     assert progress[0] == (0, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize(("blocks_per_log", "wait_ms", "in_threads"), [(0, 1_000, 0), (8, 0, 0), (8, 1_000, 70)])
 def test_a_clean_start_uses_threads_only_while_files_come_from_a_slow_disk(
     place: Place, monkeypatch: pytest.MonkeyPatch, blocks_per_log: int, wait_ms: int, in_threads: int
@@ -175,7 +175,7 @@ def test_a_log_that_is_shorter_than_at_the_clean_stop_makes_the_stop_unclean(pla
         assert opened((damaged, place[1])).previous_broker_epoch is None
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_torn_checkpoints_lose_nothing(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
@@ -227,7 +227,7 @@ def test_the_high_watermark_survives(place: Place) -> None:
     assert again.logs.high_watermark(KEY) == 9
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
     manager = LogManager.open(tmp_path, node_id=BrokerId(1), clock=FakeClock())
     code = f"""
@@ -434,7 +434,7 @@ def test_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
     for changes in range(100):
         place = disk, _ = FakeFileSystem(), FakeClock()

@@ -148,7 +148,7 @@ def test_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[Fake
 
 
 @pytest.mark.rules("19")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("clean", [False, True])
 def test_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
     intact = FakeFileSystem()

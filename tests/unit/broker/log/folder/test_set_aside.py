@@ -36,7 +36,7 @@ def test_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores() -> None
 
 
 @pytest.mark.rules("36")
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_only_once() -> None:
     for changes in count():
         folder = Folder()

@@ -85,7 +85,7 @@ def test_a_truncation_removes_a_snapshot_whose_writing_failed_at_the_last_step()
     assert snapshots(disk) == []
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading a header takes microseconds, and eight megabytes of the smallest batches have a hundred thousand."""
     monkeypatch.undo()
@@ -169,7 +169,7 @@ def test_the_snapshot_of_a_clean_stop_is_on_the_disk_though_another_was_there() 
     assert file.durable == bytes(file.data)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.parametrize("config", [SMALL, LARGE], ids=["small segments", "large"])
 def test_producers_are_known_wherever_the_log_is_cut(

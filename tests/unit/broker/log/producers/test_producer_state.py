@@ -266,6 +266,7 @@ def test_a_snapshot_says_whom_it_may_lack_and_one_of_kafkas_may_lack_any(states:
     assert older.check(header(9, producer_id=8), False) is None
 
 
+@pytest.mark.job("slow")
 @given(
     st.lists(st.tuples(st.integers(0, 3), st.integers(0, 2), st.integers(0, LAST), st.integers(1, 4), st.booleans())),
     st.data(),

@@ -11,7 +11,7 @@ from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, PolicyViolationError
 from klamm.proto.identifiers import BrokerId
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 
 @pytest.mark.rules("39")

@@ -32,7 +32,7 @@ from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaPosition
 from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.transport.channels import broker_server
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.job("slow")
 
 TOPIC_ID = UUID(int=77).bytes
 PARTITIONS = 3

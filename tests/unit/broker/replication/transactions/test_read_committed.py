@@ -69,7 +69,7 @@ def test_a_reader_gets_all_that_is_decided_and_the_aborted_transactions_in_it(nu
     simulated(test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("number", [1, 2])
 def test_a_reader_that_waits_is_woken_by_the_end_of_the_transaction_and_not_by_its_records(number: int) -> None:
     async def test(cluster: TransactionalReplicas) -> None:

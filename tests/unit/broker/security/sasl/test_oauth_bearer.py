@@ -45,7 +45,7 @@ def refused(reason: str, token: str, **options: Any) -> None:
         asyncio.run(log_in(token, **options))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 def test_a_signed_token_logs_its_user_in_until_it_expires(algorithm: str) -> None:
     provider = IdentityProvider(algorithm)
@@ -132,7 +132,7 @@ def test_a_coordinate_may_have_fewer_or_more_leading_zeros_than_rfc_7518_asks_fo
     assert asyncio.run(log_in(provider.token(), with_changed_key(provider, x=encoded(number.to_bytes(size)))))
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_a_broker_starts_without_the_packages_that_check_signatures() -> None:
     program = "import sys, klamm.broker.server; assert not {'jwt', 'cryptography'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -87,7 +87,7 @@ def test_some_metrics_by_name() -> None:
     run(Node(), test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_other_tasks_run_while_a_large_response_is_made() -> None:
     node = Node()
     node.partitions = 50_000
@@ -121,7 +121,7 @@ def test_damaged_requests_harm_nobody_else(damaged: bytes) -> None:
     run(Node(), test)
 
 
-@pytest.mark.slow
+@pytest.mark.job("slow")
 def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """They cannot keep Prometheus away for longer than a request may take."""
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 0.1)

@@ -1,0 +1,150 @@
+"""What the jobs of noxfile.py have in common: their programs, their logs, and the summary at the end.
+
+nox selects the jobs, and continues after one has failed. The Makefile creates the environment that they share.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import nox
+
+ROOT: Final = Path(__file__).resolve().parents[1]
+LOGS: Final = ROOT / "build" / "ci"
+CONDA_PROGRAMS: Final = ROOT / ".venv" / "programs"
+
+SEED: Final = os.environ.get("SEED") or datetime.now(UTC).strftime("%y%m%d000")
+"""The first seed of a search. The zeros leave a thousand seeds for each day."""
+
+DEBIAN_PACKAGES: Final = {
+    "cc": "build-essential python3-dev",
+    "chromium": "chromium",
+    "faketime": "faketime",
+    "ip": "iproute2",
+    "javac": "default-jdk-headless",
+    "kcat": "kcat",
+    "mvn": "maven",
+    "npm": "npm",
+    "pg_ctlcluster": "postgresql",
+    "prometheus": "prometheus",
+}
+CONDA_PACKAGES: Final = {"actionlint": "actionlint shellcheck", "helm": "kubernetes-helm"}
+
+_OMISSION: Final = re.compile(r"^SKIPPED \[.*|\bNOT (?:CHECKED|TESTED|AUDITED): .*", re.MULTILINE)
+"""How pytest and our own programs say that they have left something out."""
+
+_started: list[Job] = []
+
+
+class Job:
+    """One run of a job. The output of its commands is shown, and also kept in `log`."""
+
+    def __init__(self, session: nox.Session, group: str) -> None:
+        self.name = session.name
+        self.log = LOGS / f"{self.name}.log"
+        self.has_passed = False
+        self.duration_s = 0.0
+        self.command = f"SEED={SEED} .ci/run {self.name}" if group == "search" else f".ci/run {self.name}"
+        self._session = session
+        self._path = os.environ["PATH"]
+        LOGS.mkdir(parents=True, exist_ok=True)
+        self.log.write_text("")
+
+    def run(self, command: str) -> None:
+        """Runs a shell command in the root of the repository. If it fails, the job ends."""
+        pytest_options = f"{os.environ.get('PYTEST_ADDOPTS', '')} {shlex.join(self._session.posargs)}"
+        # `make simulate` would take SEED for its own argument, and run only that seed.
+        variables = {"PATH": self._path, "PYTEST_ADDOPTS": pytest_options, "PYTHONPATH": None, "SEED": None}
+        logged = f"{{ {command}; }} 2>&1 | tee -a {shlex.quote(str(self.log))}"
+        self._session.log(command)
+        self._session.run("bash", "-o", "pipefail", "-c", logged, env=variables, log=False)
+
+    def python(self, arguments: str) -> None:
+        """Runs Python in the environment for development, where it can import the modules of tests/."""
+        self.run(f"make --silent dev && PYTHONPATH=tests .venv/bin/python -u {arguments}")
+
+    def tests(self, workers: int = 3) -> None:
+        """Runs the tests that tests/harness/jobs.py gives to this job. TEST_WORKERS overrides `workers`."""
+        self.run(f"make test-all JOB={self.name} TEST_WORKERS={os.environ.get('TEST_WORKERS', workers)}")
+
+    def install(self, *programs: str) -> None:
+        """Installs missing programs if possible. Otherwise, the tests that need them skip themselves."""
+        for program in programs:
+            if program in CONDA_PACKAGES:
+                self._path += f"{os.pathsep}{CONDA_PROGRAMS / program / 'bin'}"
+            if not self._has(program) and (command := _install_command(program)):
+                self._session.log(f"Installing {program}")
+                subprocess.run(command, shell=True, stdout=subprocess.DEVNULL, check=False)
+
+    def require(self, program: str) -> None:
+        """Installs a program without which the job can do nothing, and fails if that is not possible."""
+        self.install(program)
+        if not self._has(program):
+            self._session.error(f"this job needs the program {program}; install it, and run the job again")
+
+    def omissions(self) -> list[str]:
+        """Returns the lines of the log that say what was skipped, and why."""
+        return list(dict.fromkeys(_OMISSION.findall(self.log.read_text(errors="replace"))))
+
+    def _has(self, program: str) -> bool:
+        return shutil.which(program, path=self._path) is not None
+
+
+def job_in(group: str) -> Callable[[Callable[[Job], None]], object]:
+    """Declares a function as a job. Its name, with hyphens, and its docstring appear in `.ci/run --list`."""
+
+    def declare(steps: Callable[[Job], None]) -> object:
+        @functools.wraps(steps)
+        def run(session: nox.Session) -> None:
+            session.chdir(ROOT)
+            job = Job(session, group)
+            _started.append(job)
+            start = time.monotonic()
+            try:
+                steps(job)
+                job.has_passed = True
+            finally:
+                job.duration_s = time.monotonic() - start
+
+        return nox.session(name=steps.__name__.replace("_", "-"), tags=[group], venv_backend="none")(run)
+
+    return declare
+
+
+def _install_command(program: str) -> str | None:
+    if program in CONDA_PACKAGES and shutil.which("micromamba"):
+        options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
+        create = shlex.join(["micromamba", "create", *options, "--prefix", str(CONDA_PROGRAMS / program)])
+        return f"{create} {CONDA_PACKAGES[program]}"
+    if program in DEBIAN_PACKAGES and shutil.which("apt-get") and os.geteuid() == 0:
+        install = "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends"
+        return f"apt-get update && {install} {DEBIAN_PACKAGES[program]}"
+    return None
+
+
+@atexit.register
+def _print_summary() -> None:
+    """nox's own summary has neither the omissions nor the seed that repeats a job."""
+    if not _started:
+        return
+    for job in _started:
+        if omissions := job.omissions():
+            print(f"\nTHE JOB {job.name} HAD TO SKIP:", *omissions, sep="\n    ")
+    print(f"\n{'job':<16}{'result':<20}{'time':>8}   to repeat it")
+    for job in _started:
+        success = "passed, WITH SKIPS" if job.omissions() else "passed"
+        result = success if job.has_passed else "FAILED"
+        print(f"{job.name:<16}{result:<20}{job.duration_s:>6.0f} s   {job.command}")
+    total_s = sum(job.duration_s for job in _started)
+    print(f"The jobs took {total_s:.0f} s. Their logs are in {LOGS.relative_to(ROOT)}/.")

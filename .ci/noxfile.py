@@ -1,0 +1,263 @@
+"""The jobs of CI. Run them with `.ci/run`; CONTRIBUTING.md says which ones a change needs.
+
+Each job installs what it needs, so it can run alone in a new clone. On one machine they run one after the other,
+because clusters of real processes miss their deadlines beside heavy work.
+"""
+
+from job import SEED, Job, job_in
+
+JAVA = ("javac", "mvn")
+POSTGRESQL = "pg_ctlcluster"
+
+
+# The default checks every change. All its seeds are fixed, so an old bug does not fail an unrelated change.
+
+
+@job_in("default")
+def quick(job: Job) -> None:
+    """The README's `make test`."""
+    # This job comes first, so that a test fails if it needs a package that `make test` does not install.
+    job.run("make test")
+
+
+@job_in("default")
+def lint(job: Job) -> None:
+    """Style, types, layers and generated code."""
+    job.run("make --jobs 2 --keep-going check")
+
+
+@job_in("default")
+def slow(job: Job) -> None:
+    """The unit tests that `make test` leaves out, and the checks of the pages and the package."""
+    job.tests(workers=2)
+
+
+@job_in("default")
+def simulator(job: Job) -> None:
+    """Scripted simulations, and the first seeds of each world."""
+    job.tests(workers=2)
+
+
+@job_in("default")
+def main_paths(job: Job) -> None:
+    """The main path of each feature and client, with real processes."""
+    job.install("kcat")
+    job.tests()
+
+
+# An area has the other tests of one part of Klamm. Most of them start real processes.
+
+
+@job_in("areas")
+def cluster(job: Job) -> None:
+    """Brokers, controllers, replication and transactions."""
+    job.install("ip")
+    job.tests()
+
+
+@job_in("areas")
+def sdk(job: Job) -> None:
+    """The SDK, services, the examples and plain gRPC."""
+    job.install("npm")
+    job.tests()
+
+
+@job_in("areas")
+def clients(job: Job) -> None:
+    """confluent-kafka, kafka-python, aiokafka and kcat."""
+    job.install("kcat")
+    job.tests()
+
+
+@job_in("areas")
+def queues(job: Job) -> None:
+    """Share groups and delayed records."""
+    job.tests()
+
+
+@job_in("areas")
+def tasks(job: Job) -> None:
+    """Django and Dramatiq."""
+    job.install(POSTGRESQL)
+    job.tests()
+
+
+@job_in("areas")
+def recovery(job: Job) -> None:
+    """Damaged disks, buckets, backups, restores, migrations and the standby."""
+    job.python("-m harness.s3_servers")
+    job.tests()
+
+
+@job_in("areas")
+def security(job: Job) -> None:
+    """TLS, logins, permissions and hostile input."""
+    job.install("kcat")
+    job.tests()
+
+
+@job_in("areas")
+def schemas(job: Job) -> None:
+    """The schema registry and typed events."""
+    job.tests()
+
+
+@job_in("areas")
+def tables(job: Job) -> None:
+    """DataFrames and the sink for Iceberg."""
+    job.tests()
+
+
+@job_in("areas")
+def console(job: Job) -> None:
+    """The web console, also in a browser."""
+    job.install("chromium")
+    job.tests()
+
+
+@job_in("areas")
+def operations(job: Job) -> None:
+    """Commands, settings, monitoring, the chart and the pages for operators."""
+    job.install("helm", "prometheus")
+    job.tests()
+
+
+@job_in("areas")
+def testing(job: Job) -> None:
+    """The test kit."""
+    job.install("kcat")
+    job.tests()
+
+
+@job_in("areas")
+def tools(job: Job) -> None:
+    """Our own campaigns, benchmarks and simulator, as programs."""
+    job.install("faketime", "ip")
+    job.tests()
+
+
+@job_in("areas")
+def workflows(job: Job) -> None:
+    """The workflows of GitHub, and the scripts in them."""
+    job.require("actionlint")
+    job.run("actionlint .github/workflows/*.yml")
+
+
+# The search looks for new bugs every night. A failure here is a bug to fix, and no reason to repeat other jobs.
+
+
+@job_in("search")
+def seeds(job: Job) -> None:
+    """New seeds in every simulated world."""
+    job.run(f"make simulate SEEDS=100 FIRST={SEED}")
+
+
+@job_in("search")
+def long(job: Job) -> None:
+    """The remaining seeds of each loop in the tests, and the long property tests."""
+    job.run(f"make test-all JOB=long TEST_WORKERS=2 TEST_SEED={SEED}")
+
+
+@job_in("search")
+def shuffled(job: Job) -> None:
+    """The default's unit tests in a new order, and with new examples from Hypothesis."""
+    job.run(f"make test TEST_SEED={SEED}")
+    job.run(f"make test-all JOB=slow TEST_WORKERS=2 TEST_SEED={SEED}")
+
+
+@job_in("search")
+def chaos(job: Job) -> None:
+    """Random faults of nodes, networks, disks and clocks, with real processes."""
+    job.install("faketime", "ip", *JAVA)
+    # A secure cluster needs a longer campaign than this: SECURE=yes MINUTES=10.
+    job.run(f"make chaos MINUTES=2 SECURE=no SEED={SEED}")
+
+
+@job_in("search")
+def damage(job: Job) -> None:
+    """Random damage to the files of real brokers."""
+    job.run(f"make chaos CAMPAIGN=damage ROUNDS=20 SEED={SEED}")
+
+
+@job_in("search")
+def django_chaos(job: Job) -> None:
+    """A Django site whose processes are killed at random."""
+    job.install(POSTGRESQL)
+    job.run(f"make chaos CAMPAIGN=django MINUTES=1 SEED={SEED}")
+
+
+@job_in("search")
+def disasters(job: Job) -> None:
+    """A restore and a failover while clients keep running."""
+    job.run(f"make disasters RESTORES=1 FAILOVERS=1 SEED={SEED}")
+
+
+@job_in("search")
+def fuzz(job: Job) -> None:
+    """Damaged requests."""
+    job.python(f"-m campaigns.fuzz --frames 100000 --seed {SEED}")
+
+
+@job_in("search")
+def mutants(job: Job) -> None:
+    """Plants each known bug, and checks that it is found."""
+    job.python("-m simulator.mutants")
+
+
+@job_in("search")
+def holes(job: Job) -> None:
+    """Reopens each security hole, and checks that its test fails."""
+    job.python("-m campaigns.holes")
+
+
+# The builds check other environments every night.
+
+
+@job_in("builds")
+def compiled(job: Job) -> None:
+    """Installs the compiled build, and tests and fuzzes its modules."""
+    job.require("cc")
+    job.run("make --silent dev")
+    job.run("COMPILED_COPY=build/compiled .venv/bin/python -m pytest tests/docs/readme/compiled_install.py")
+    job.python("tests/packaging/builds/run_compiled.py --no-build --short")
+    job.python("tests/packaging/builds/run_compiled.py --no-build --module campaigns.fuzz --frames 30000")
+
+
+@job_in("builds")
+def versions(job: Job) -> None:
+    """Every supported Python, and the lowest and the newest dependencies."""
+    job.python("tests/packaging/versions/run.py")
+
+
+@job_in("builds")
+def macos(job: Job) -> None:
+    """Clusters under an imitation of macOS."""
+    job.require("cc")
+    job.python("tests/packaging/imitation/macos/run.py --short")
+
+
+@job_in("builds")
+def java(job: Job) -> None:
+    """Apache Kafka, its tools, Kafka Streams and Debezium."""
+    job.install(*JAVA, POSTGRESQL)
+    job.tests()
+
+
+@job_in("builds")
+def readme(job: Job) -> None:
+    """The commands of the README and the install page, in new environments."""
+    job.tests(workers=2)
+
+
+@job_in("builds")
+def site(job: Job) -> None:
+    """Builds the site, checks it in a browser, and runs the examples of its reference."""
+    job.install("chromium", "npm")
+    job.run("make docs")
+    job.tests(workers=2)
+
+
+@job_in("builds")
+def audit(job: Job) -> None:
+    """Looks for known vulnerabilities in the locked dependencies."""
+    job.python("tests/packaging/dependencies/audit.py --allow-offline")
