@@ -79,7 +79,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     job = config.getoption("--job")
-    if job is None:
+    if job is None or not collection_path.is_relative_to(config.rootpath / "tests"):
         return None
     files = [collection_path] if collection_path.match("test_*.py") else collection_path.rglob("test_*.py")
     is_needed = any(_may_have_tests_of(job, file, config.rootpath) for file in files)
