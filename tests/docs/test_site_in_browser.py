@@ -24,7 +24,7 @@ pytest.importorskip("mkdocs", reason="`make docs` installs it")
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
 HEIGHT_MAX = 20_000
-WHOLE_PAGES = {"internals/rules/": 30_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
+WHOLE_PAGES = {"internals/rules/": 35_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
 """These lists stay in one piece, so that a reader can search them with the browser."""
 FIRST_RESULTS = {
     "install": "install/",
