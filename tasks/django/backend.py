@@ -115,7 +115,7 @@ class KlammBackend(BaseTaskBackend):
         row = self.results.rows().filter(id=result_id).first()
         if row is None:
             raise TaskResultDoesNotExist(result_id)
-        result = self.result_of(row.details["queue"], row.message)
+        result = self.result_of(row.queue, row.message)
         row.copy_to(result)
         return result
 

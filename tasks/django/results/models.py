@@ -66,12 +66,11 @@ class StoredResult(models.Model):
     id = models.CharField(primary_key=True, max_length=ID_LENGTH_MAX)
     used_at = models.DateTimeField(db_index=True)  # its last change, or its `run_after` if that is later
     data = models.TextField()
-    # Their defaults are in the database, so that processes of the previous release can insert rows during an upgrade.
-    state = models.CharField(max_length=10, choices=State, db_default=State.READY, db_index=True)
-    task = models.CharField(max_length=255, db_default="")
-    backend = models.CharField(max_length=255, db_default="default")
-    queue = models.CharField(max_length=255, db_default="")
-    send_id = models.CharField(max_length=ID_LENGTH_MAX, db_default="")  # of the job that has claimed it
+    state = models.CharField(max_length=10, choices=State, db_index=True)
+    task = models.CharField(max_length=255)
+    backend = models.CharField(max_length=255)
+    queue = models.CharField(max_length=255)
+    send_id = models.CharField(max_length=ID_LENGTH_MAX, default="")  # of the job that has claimed it
     send_at = models.DateTimeField(null=True, db_index=True)  # when a worker sends it; None once it is sent
     lost_at = models.DateTimeField(null=True, db_index=True)  # when its running attempt counts as lost
 
@@ -200,7 +199,7 @@ class StoredResult(models.Model):
 
     @classmethod
     def _runnable(cls, result_id: str, queue: str, send_id: str) -> models.QuerySet:
-        rows = cls.rows().filter(id=result_id, queue__in=("", queue), send_id__in=("", send_id))
+        rows = cls.rows().filter(id=result_id, queue=queue, send_id__in=("", send_id))
         return rows.exclude(state__in=(State.SUCCESSFUL, State.CANCELLED))
 
     @classmethod
@@ -211,7 +210,7 @@ class StoredResult(models.Model):
     def end_lost_attempt(self) -> None:
         """Ends an attempt whose whole worker has died. After the last one, no worker would get this job again."""
         error = WorkerLost("its worker has stopped responding")
-        if not self.details.get("is_last_attempt"):
+        if not self.details["is_last_attempt"]:
             details = {"status": TaskResultStatus.READY, "errors": self._errors_with(error)}
             self._replace(details, state=State.READY, lost_at=None)
         elif self.fail(error):
@@ -253,7 +252,6 @@ def _columns(result: TaskResult, *, is_last_attempt: bool = False) -> dict[str, 
     task = result.task
     details = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
     details["errors"] = [asdict(error) for error in result.errors]
-    details["queue"] = task.queue_name  # processes of the previous release read it here during an upgrade
     details["is_last_attempt"] = is_last_attempt
     details["message"] = Message.of(result).encode()
     return {

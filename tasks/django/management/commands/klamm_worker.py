@@ -12,11 +12,13 @@ from typing import Any, Final
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import BaseCommand, CommandError
 from django.db import Error as DatabaseError
+from django.db import connections
 from django.tasks.exceptions import InvalidTaskBackend
 
 from .....client import KafkaError
 from ...child import Limits
 from ...logs import show_failures_by_default
+from ...results.table_check import refuse_unknown_table
 from ...slots import ChildStartError, run_in_children, run_in_thread
 from ...stop_signals import handling_stop_signals
 from ...worker import Worker
@@ -112,6 +114,7 @@ def _check_options(options: dict[str, Any]) -> None:
 def _check_results(worker: Worker) -> None:
     if (results := worker.backend.results) is not None:
         try:
+            refuse_unknown_table(connections[results.database()])
             results.rows().filter(id="").first()
         except DatabaseError as error:
             raise CommandError(

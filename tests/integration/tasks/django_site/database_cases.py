@@ -1,6 +1,5 @@
 """Commits, the outbox, recurring tasks and the admin. test_django.py runs this file on SQLite and on PostgreSQL."""
 
-import json
 import logging
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
@@ -10,16 +9,15 @@ import pytest
 from checks.tasks import add, change_arguments, leave_autocommit_off, say
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
-from django.core.management.base import SystemCheckError
+from django.core.management.base import CommandError, SystemCheckError
 from django.db import DataError, OperationalError, connection, transaction
-from django.db.migrations.executor import MigrationExecutor
+from django.db.migrations.recorder import MigrationRecorder
 from django.tasks import default_task_backend
 from django.utils import timezone
 from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
 from klamm.tasks.connection import Connection
 from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks, upkeep
 from klamm.tasks.django.library_names import update
-from klamm.tasks.django.message import Message
 from klamm.tasks.django.results.models import StoredResult
 from klamm.tasks.django.schedule import Entry
 from klamm.tasks.django.worker import Worker
@@ -270,17 +268,24 @@ def test_each_failure_is_logged_once(queue, caplog):
 
 
 @with_commits
-def test_the_migration_keeps_old_results(queue):
-    MigrationExecutor(connection).migrate([("klamm_results", "0001_initial")])
-    message = Message("checks.tasks.add", [1, 2], {}, "old", None, None).encode()
-    times = dict.fromkeys(("started_at", "last_attempted_at", "finished_at"))
-    details = {"status": "FAILED", "worker_ids": ["a"], "errors": [], "queue": "default", "message": message, **times}
-    with connection.cursor() as cursor:
-        insert = "insert into klamm_results_storedresult values ('old', '2026-01-01 00:00:00', %s)"
-        cursor.execute(insert, [json.dumps(details | {"_return_value": None})])
+def test_a_table_of_an_unknown_migration_is_refused_until_it_is_dropped(queue):
+    with outage():
+        add.enqueue(1, 2)
+    applied = MigrationRecorder(connection).migration_qs.filter(app="klamm_results")
+    applied.update(name="0001_initial")
+    rows = list(StoredResult.objects.values())
+
+    for command in (["migrate"], ["migrate", "--fake-initial"], ["klamm_worker", "--burst", "--threads=1"]):
+        with pytest.raises(CommandError, match="another version"):
+            call_command(*command, verbosity=0)
+    assert list(StoredResult.objects.values()) == rows
+    assert [migration.name for migration in applied] == ["0001_initial"]
+
+    with connection.schema_editor() as editor:
+        editor.delete_model(StoredResult)
     call_command("migrate", verbosity=0)
-    assert default_task_backend.retry(StoredResult.objects.get(state="FAILED", task="checks.tasks.add"))
-    assert values(run_due_tasks()) == [3]
+    add.enqueue(3, 4)
+    assert values(run_due_tasks()) == [7]
 
 
 # --- recurring tasks -------------------------------------------------------------------------------------------------
