@@ -42,7 +42,7 @@ def author_keys(names: Iterable[str]) -> list[str]:
 def safe_to_copy(settings: Mapping[str, str]) -> dict[str, str]:
     """Returns a group's settings and their authors, without those that would lend the rights of whoever copies them.
 
-    Apache Kafka and older backups do not know the authors.
+    Apache Kafka does not know the authors.
     """
     unknown = {name for name, value in settings.items() if value and name + AUTHOR_SUFFIX not in settings}
     left_out = unknown & {COPY_RECORD, TOPICS}

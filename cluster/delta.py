@@ -115,12 +115,9 @@ def _partition_changes(before: TopicImage | None, topic: TopicImage) -> list[Par
 
 
 def _configs_changed(old: MetadataImage, new: MetadataImage) -> tuple[str, ...]:
-    is_upgraded = old.metadata_version != new.metadata_version  # the level decides whether a copy is tiered
-    if old.configs is new.configs and not is_upgraded:
+    if old.configs is new.configs:
         return ()
-    all_changed = (
-        is_upgraded or _broker_settings(old) != _broker_settings(new) or old.file_settings() != new.file_settings()
-    )
+    all_changed = _broker_settings(old) != _broker_settings(new) or old.file_settings() != new.file_settings()
 
     def changed(topic: TopicImage) -> bool:
         if topic.topic_id not in old.topic_names:

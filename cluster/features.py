@@ -15,19 +15,13 @@ METADATA_VERSION_FEATURE: Final = "metadata.version"
 
 KAFKA_METADATA_VERSION: Final = 33
 """The level of the Apache Kafka whose protocol Klamm speaks: 4.4-IV2."""
-FIRST_METADATA_VERSION: Final = 33
-"""The level of Klamm's first release."""
-REPLACEABLE_SECRET_VERSION: Final = 34
-"""From this level on, the cluster's secret can be replaced, and login tokens are signed with the cluster's id."""
-QUEUE_TOPICS_VERSION: Final = 34
-"""From this level on, groups can have the setting share.queue.topics."""
-COPIED_AUTHORS_VERSION: Final = 34
-"""From this level on, an administrator can name the author of a group's setting, and a start by time has an author."""
-TOPIC_IDS_VERSION: Final = 34
-"""From this level on, topics can have the setting klamm.topic.ids."""
-TIERED_COPIES_VERSION: Final = 34
-"""From this level on, a topic can be tiered while it is a read-only copy."""
-OFFSET_GAPS_VERSION: Final = 34
-"""From this level on, topics can have the setting klamm.offset.gaps."""
-METADATA_VERSION: Final = 34
+FIRST_METADATA_VERSION: Final = 35
+"""The level of Klamm's first release. Metadata with a lower level are refused."""
+METADATA_VERSION: Final = FIRST_METADATA_VERSION
 """The newest level that this release supports."""
+
+UNKNOWN_FORMAT: Final = (
+    "was written by another version of Klamm, in a format that this one cannot read. Nothing was changed. To keep the "
+    "records, run the cluster with that version, and copy them into a new cluster with `klamm migrate`"
+)
+"""The refusal of stored data. It follows the name of the folder or object."""

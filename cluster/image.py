@@ -36,7 +36,6 @@ from ..proto.metadata_pb2 import (
 from ..proto.offset_gaps import OFFSET_GAPS, Gaps, gaps_of
 from ..proto.security_pb2 import ClientQuota
 from .broker import BrokerRegistration, Endpoint
-from .features import TIERED_COPIES_VERSION
 from .invariant import InvariantError, invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
@@ -261,12 +260,9 @@ class MetadataImage:
         With `broker_id`, the dynamic settings of that broker take precedence over the cluster-wide ones.
         """
         defaults = self.cluster_config() if broker_id is None else self.broker_config(broker_id)
-        config = TopicConfig.resolve(
+        return TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )
-        if config.klamm_copy_of and self.metadata_version < TIERED_COPIES_VERSION:
-            return replace(config, remote_storage_enable=False)
-        return config
 
     def broker_config(self, broker_id: BrokerId) -> Mapping[str, str]:
         """Returns the dynamic settings of one broker: its own, and the cluster-wide ones that it does not override."""

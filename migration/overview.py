@@ -21,7 +21,7 @@ from .rights import acls_of, missing_quotas
 from .source import Bounds, Source
 from .survey import Migration, Pair, Selection, left_out_settings, schema_problem
 from .target import Target, now_ms
-from .tiering import bytes_on_disk, why_not_tiered
+from .tiering import NO_BUCKET, bytes_on_disk
 from .verification import schemas_to_copy, snapshot
 
 _Sizes = Mapping[TopicPartition, int]
@@ -103,10 +103,12 @@ def _plan_topics(migration: Migration, pairs: Sequence[Pair], planned: Plan) -> 
         way_out = "give the brokers larger disks, or keep less on them with a bucket and --tier"
         planned.problems.append(f"the copies need {size_text(planned.needed_bytes)}; {way_out}")
 
-    if reason := why_not_tiered(target.admin.describe_cluster()):
+    if target.admin.describe_cluster().bucket is None:
         for pair in pairs:
             if pair.source is not None and TopicConfig.resolve(pair.source.settings).tiered and not pair.is_promoted:
-                planned.warnings.append(f"{pair.name} is tiered, but all of its copy stays on disk, because {reason}.")
+                planned.warnings.append(
+                    f"{pair.name} is tiered, but all of its copy stays on disk, because {NO_BUCKET}."
+                )
 
 
 def _plan_topic(migration: Migration, pair: Pair, config: TopicConfig, disk_sizes: _Sizes, planned: Plan) -> None:

@@ -8,7 +8,6 @@ from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
-from ..cluster.features import TOPIC_IDS_VERSION
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
@@ -19,7 +18,7 @@ from ..proto.offset_gaps import OFFSET_GAPS, gaps_of
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
-from .tiering import FOLLOWED_KEYS, tiering_changes, why_not_tiered
+from .tiering import FOLLOWED_KEYS, NO_BUCKET, tiering_changes
 
 _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, TOPIC_IDS, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
@@ -141,8 +140,8 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         chosen.check(list(names), "topic of the source that the user may describe")
     defaults = target.defaults() if names - ours.keys() else {}
     cluster = source.patiently(target.admin.describe_cluster)
-    if migration.tier_bytes is not None and (reason := why_not_tiered(cluster)):
-        raise KafkaConfigurationError(f"--tier cannot be used, because {reason}")
+    if migration.tier_bytes is not None and cluster.bucket is None:
+        raise KafkaConfigurationError(f"--tier cannot be used, because {NO_BUCKET}")
     pairs = [
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
@@ -226,7 +225,7 @@ def pair_of(
 
     our_settings = defaults if target is None else target.settings
     changes = {COPY_OF: copy_of} if target is None else {}
-    if target is not None and cluster.metadata_version >= TOPIC_IDS_VERSION:
+    if target is not None:
         topic_ids = topic_ids_of_copy(str(target.info.topic_id), str(source.topic_id), source.settings)
         if topic_ids != our_settings[TOPIC_IDS]:
             changes[TOPIC_IDS] = topic_ids
@@ -238,7 +237,7 @@ def pair_of(
             return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
         if key.normalized(value) != key.normalized(our_settings[setting]):
             changes[setting] = value
-    if not why_not_tiered(cluster):
+    if cluster.bucket is not None:
         changes |= tiering_changes(source.settings, {**our_settings, **changes}, tier_bytes)
     return pair._replace(changes=dict(sorted(changes.items())))
 

@@ -9,23 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from ..client.structs import ClusterInfo
-from ..cluster.features import TIERED_COPIES_VERSION
 from ..cluster.topic_config import REMOTE_STORAGE_ENABLE, TopicConfig
 
 _LOCAL_MS: Final = "local.retention.ms"
 _LOCAL_BYTES: Final = "local.retention.bytes"
 FOLLOWED_KEYS: Final = frozenset({REMOTE_STORAGE_ENABLE, _LOCAL_MS, _LOCAL_BYTES})
 """The settings that a tiered copy takes from its source."""
-
-
-def why_not_tiered(cluster: ClusterInfo) -> str:
-    """Says why this cluster cannot tier copies, or returns ""."""
-    if cluster.bucket is None:
-        return "Klamm has no bucket; set remote.log.storage.url"
-    if cluster.metadata_version < TIERED_COPIES_VERSION:
-        return "Klamm's metadata.version is too old; run `klamm features upgrade`"
-    return ""
+NO_BUCKET: Final = "Klamm has no bucket; set remote.log.storage.url"
 
 
 def tiering_changes(theirs: Mapping[str, str], ours: Mapping[str, str], tier_bytes: int | None) -> dict[str, str]:

@@ -82,8 +82,7 @@ def state_and_problem(notes: Sequence[Note], now_ms: int, lag_ms_max: int = LAG_
     too_far = f"more than {lag_ms_max / 1000:g} s behind the source"
     if any(now_ms - max(note.began_ms, note.caught_up_ms, note.cut_ms) > lag_ms_max for note in notes):
         return "behind", f"its records are {too_far}"
-    # Older copiers note neither of these times.
-    if any(note.began_ms and now_ms - max(note.began_ms, note.cut_ms) > lag_ms_max for note in notes):
+    if any(now_ms - max(note.began_ms, note.cut_ms) > lag_ms_max for note in notes):
         return "behind", f"its groups are {too_far}, because they wait for other topics or for a transaction"
     if all(note.copier_ms - note.caught_up_ms < _CAUGHT_UP_MS for note in notes):
         return "caught up", ""

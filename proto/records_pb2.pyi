@@ -558,19 +558,15 @@ class Joined(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     MEMBER_ID_FIELD_NUMBER: _builtins.int
-    RENEWS_LOCKS_FIELD_NUMBER: _builtins.int
     member_id: _builtins.str
-    renews_locks: _builtins.bool
-    """false if you have not asked for that, or if the broker is too old"""
     def __init__(
         self,
         *,
         member_id: _builtins.str = ...,
-        renews_locks: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["member_id", b"member_id", "renews_locks", b"renews_locks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member_id", b"member_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

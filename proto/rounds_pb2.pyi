@@ -366,13 +366,10 @@ class RoundResponse(_message.Message):
     TAILS_FIELD_NUMBER: _builtins.int
     OBSTACLES_FIELD_NUMBER: _builtins.int
     COMMITS_FIELD_NUMBER: _builtins.int
-    HAS_TIES_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     DAMAGE_FIELD_NUMBER: _builtins.int
     offsets_sum: _builtins.int
     """of the starts and ends of its partitions, which shows whether any has moved"""
-    has_ties: _builtins.bool
-    """LIST_TIES: false from a release that does not know this step"""
     damage: _builtins.str
     """PREPARE: why the round's metadata may name objects that cannot be read"""
     @_builtins.property
@@ -399,13 +396,12 @@ class RoundResponse(_message.Message):
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
         obstacles: _abc.Iterable[Global___TiedPartitions] | None = ...,
         commits: _abc.Iterable[Global___TiedPartitions] | None = ...,
-        has_ties: _builtins.bool = ...,
         progress: _abc.Iterable[Global___QueueProgress] | None = ...,
         damage: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "has_ties", b"has_ties", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -19,13 +19,14 @@ from typing import Final, NamedTuple, TypeVar
 
 from crc32c import crc32c
 
+from ...cluster.features import FIRST_METADATA_VERSION
 from ...cluster.image import MetadataImage
 from ...cluster.records import CONFIG_RESOURCE_BROKER
 from ...cluster.secret_settings import is_secret
 from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.records.batch import Buffer
 from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail
-from .store import DamagedObjectError
+from .store import BucketError, DamagedObjectError
 
 ROUNDS: Final = "rounds/"
 RESTORED_FROM: Final = f"{ROUNDS}restored-from-"
@@ -100,11 +101,23 @@ def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
     """Decodes a stored object.
 
     :raises DamagedObjectError: it is cut short, or fails its checksum.
+    :raises BucketError: its metadata.version is too low. That is no damage, so callers must not skip the object.
     """
     try:
-        return kind.FromString(zlib.decompress(data, wbits=_GZIP_FORMAT))
+        message = kind.FromString(zlib.decompress(data, wbits=_GZIP_FORMAT))
     except zlib.error:
         raise DamagedObjectError(f"{key} is damaged") from None
+    if _metadata_version(message) < FIRST_METADATA_VERSION:
+        raise BucketError(
+            f"{key} was written by another version of Klamm, in a format that this one cannot read. Restore it with "
+            "that version, and copy the records into a new cluster with `klamm migrate`"
+        )
+    return message
+
+
+def _metadata_version(message: Round | RestorePlan) -> int:
+    state = message.round if isinstance(message, RestorePlan) else message
+    return next((record.cluster.metadata_version for record in state.records if record.HasField("cluster")), 0)
 
 
 def decode_tail(entry: RoundTail, data: Buffer) -> Tail:

@@ -2,8 +2,8 @@
 
 A coordinator keeps what the last record of each key says. So the memory is estimated from these records, in the same
 way for every kind of state, and each record counts for the user on whose behalf it was written. The record names that
-user's account in a header, so the next coordinator arrives at the same figures. Records without the header, which
-older versions write, share the account "".
+user's account in a header, so the next coordinator arrives at the same figures. Records without the header share
+the account "".
 """
 
 from __future__ import annotations

@@ -230,8 +230,6 @@ class HeldJobs:
     ) -> None:
         """Renews the locks until it is cancelled, but each only for `renew_for_ms`, unless that is 0 (rule S11).
 
-        The leader sees ordinary renewals, so it may be of an older version.
-
         :raises KafkaError, LoginError: from `check_client`
         """
         renew_for_s = renew_for_ms / 1000 if renew_for_ms > 0 else math.inf

@@ -125,7 +125,7 @@ class JobStream:
                 renew_for_ms = first.subscription.renew_for_ms
                 self._spawn(self._held.renew_locks(self._lock_duration_ms, renew_for_ms, self._check_client))
             self._spawn(self._read(first, requests))
-            yield TakeJobsResponse(joined=Joined(member_id=self.member_id, renews_locks=self.renews_locks))
+            yield TakeJobsResponse(joined=Joined(member_id=self.member_id))
             while (response := await self.outbox.next_response()) is not None:
                 yield response
                 if response.jobs and self._free_memory(response.jobs[-1].id) > _KEPT_BYTES_MAX:

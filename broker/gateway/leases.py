@@ -72,8 +72,10 @@ class Leases:
                 if request.lost_take and lease.member.gateway is lease:
                     await lease.take_back(request.lost_take)
             finally:
-                # Older gateways do not mark the session as interrupted when its partitions have moved.
-                (lease.close if request.is_interrupted or lease.has_moved else lease.end)()
+                if request.is_interrupted:
+                    lease.close()
+                else:
+                    lease.end()
         return ForwardedResponse()
 
 
@@ -271,7 +273,7 @@ class _Lease:
 
     def _is_stale(self, name: TopicIdPartition, record: ForwardedAcknowledgement) -> bool:
         """Returns True if the acknowledgement is for an earlier delivery. The next may be on its way to the gateway."""
-        if not record.claim:  # older gateways send none
+        if not record.claim:  # a client may resume a job without its claim
             return False
         claim = decode_claim(record.claim, name.topic_id.bytes, record.offset)
         return claim is None or self.member.is_stale(name, claim)

@@ -15,7 +15,6 @@ import struct
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from ...cluster.features import FIRST_METADATA_VERSION
 from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ScramMechanism
 from ...proto.identifiers import GRPC_LISTENER
@@ -57,8 +56,7 @@ class LoginTokens:
         :param jaas_users: the passwords of the users in the listener's settings, by their names
         :param listener: the only one at which the tokens are valid, since another may trust other providers
         """
-        # GRPC adds no name, so that its tokens stay valid at brokers of earlier versions during an upgrade.
-        self._purpose = b"login token\0" if listener == GRPC_LISTENER else f"login token at {listener}\0".encode()
+        self._purpose = f"login token at {listener}\0".encode()
         self._jaas_users = jaas_users or {}
         self._image = image
         self._has_provider = has_provider
@@ -114,7 +112,6 @@ class LoginTokens:
 
     def _signature(self, text: bytes, stored_keys: bytes) -> bytes:
         image = self._image()
-        # At the first level, brokers that sign without the id may still be running.
-        cluster_id = "" if image.metadata_version == FIRST_METADATA_VERSION else image.cluster_id or ""
+        cluster_id = image.cluster_id or ""
         key = hmac.digest(image.secret, cluster_id.encode() + self._purpose + stored_keys, _SIGNATURE)
         return hmac.digest(key, text, _SIGNATURE)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.features import QUEUE_TOPICS_VERSION
 from ...cluster.group_settings import queue_topics
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.records.batch import Buffer
@@ -32,12 +31,11 @@ class Authors:
         client = ClientIdentity(author.principal, author.host)
         return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
 
-    def retry_refusal(self, group_id: str, settings: GroupSettings, topic: str, metadata_version: int) -> str | None:
+    def retry_refusal(self, group_id: str, settings: GroupSettings, topic: str) -> str | None:
         """Returns why a group's released jobs may not return to this topic as new records, or None if they may."""
         if not self._authorizer.enabled:
             return None
-        can_list_topics = metadata_version >= QUEUE_TOPICS_VERSION
-        if can_list_topics and topic not in queue_topics(group_id, settings.share_queue_topics):
+        if topic not in queue_topics(group_id, settings.share_queue_topics):
             return (
                 f"the queue {group_id} was not set up for the topic {topic}. A user with Write on that topic can do so "
                 f"with `klamm queues setup {group_id} --topic {topic}`"

@@ -81,7 +81,7 @@ class ShareContext:
 
     def retry_refusal(self, group_id: str, topic: str) -> str | None:
         """Returns why a group may not use the ladder of a topic, or None if it may."""
-        return self.authors.retry_refusal(group_id, self.settings(group_id), topic, self.image().metadata_version)
+        return self.authors.retry_refusal(group_id, self.settings(group_id), topic)
 
     def report_dropped(self, group_id: str, partition: str, count: int) -> None:
         """Reports records that were archived without a dead letter. Only this report distinguishes them from accepted

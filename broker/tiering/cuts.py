@@ -199,7 +199,7 @@ class Cuts:
 
         Their memory would not do, because the broker that has failed may have been a coordinator too.
         """
-        response = RoundResponse(has_ties=True)
+        response = RoundResponse()
         commits: set[tuple[str, ...]] = set()
         for task in request.tasks:
             before = task.before

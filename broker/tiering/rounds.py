@@ -444,15 +444,13 @@ class Rounds:
         """
         obstructed = names_in(obstacles)
 
-        def has_ties(topic: str, name: str) -> bool:
+        def stores_ties(topic: str, name: str) -> bool:
             return topic in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) and name not in obstructed
 
         try:
             earlier = await self._earlier_round(image)
             cut.step = RoundRequest.LIST_TIES
-            responses = await self._ask_leaders(image, earlier.state, cut, has_ties)
-            if not all(response.has_ties for response in responses):
-                raise RoundError("a broker runs an older release")
+            responses = await self._ask_leaders(image, earlier.state, cut, stores_ties)
         except KafkaError as error:
             raise RoundError(f"{obstacles[0].reason}, and {error}") from error
 

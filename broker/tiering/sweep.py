@@ -107,7 +107,10 @@ class Sweeper:
         now_ms = confirmed_wall_ms(self._clock)
         for cluster_id in cluster_ids:
             content = bytes(await bucket.get(f"{bucket.prefix}{OWNS}{cluster_id}"))
-            taken_over_ms = int(content) if content.isdigit() else 0  # a preview has left it empty
+            if not content.isdigit():
+                logger.warning("take_over_time_damaged cluster=%s: its objects stay in the bucket", cluster_id)
+                return 0
+            taken_over_ms = int(content)
             if self._retention_ms and (now_ms is None or now_ms < taken_over_ms + self._retention_ms):
                 return 0
         count = 0

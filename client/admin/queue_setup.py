@@ -194,9 +194,8 @@ async def _list_topics(admin: AsyncQueueAdmin, name: str, listed: str, topics: l
     group = ConfigResource(ConfigResourceType.GROUP, name, {TOPICS: ",".join(sorted(kept.union(topics)))})
     try:
         await admin.alter_configs([group])
-    except InvalidConfigurationError as error:  # an older metadata.version, with which queues need no list
-        logger.info("queue_topics_not_listed queue=%r: %s", name, error)
-    except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:  # its jobs then pause in memory
+    except (GroupAuthorizationFailedError, TopicAuthorizationFailedError, InvalidConfigurationError) as error:
+        # The user lacks a permission, or the list is too long. With ACLs, the jobs then pause in memory.
         logger.warning("queue_topics_not_listed queue=%r: %s", name, error)
 
 

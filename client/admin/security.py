@@ -201,7 +201,7 @@ class AsyncSecurityAdmin:
     async def replace_secret(self, timeout_ms: int | None = None) -> None:
         """Replaces the secret that signs login tokens. Older tokens are refused, and the SDK's clients log in again.
 
-        :raises KafkaError: this user lacks Alter on the cluster, or the cluster needs `klamm features upgrade` first
+        :raises KafkaError: this user lacks Alter on the cluster
         """
         await self._call("ReplaceSecret", pb.ReplaceSecretRequest(), timeout_ms)
 

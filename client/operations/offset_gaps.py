@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from contextlib import suppress
 
-from ...proto.errors import ErrorCode, GroupAuthorizationFailedError, KafkaError, NonEmptyGroupError
+from ...proto.errors import GroupAuthorizationFailedError, NonEmptyGroupError
 from ...proto.identifiers import NONE_ID
 from ...proto.offset_gaps import OFFSET_GAPS, gaps_of, offset_after_gap, past_last_gap, with_gap
 from ...proto.records.batch import gap_batches
@@ -15,8 +14,6 @@ from ..structs import ConfigResource, OffsetAndMetadata, TopicInfo
 from .archive.settings import read_topic_settings
 from .offset_reset import SHARE
 from .partitions import GapsByPartition, name_of
-
-logger = logging.getLogger(__name__)
 
 
 async def leave_gap(admin: AsyncAdmin, topic: TopicInfo) -> GapsByPartition:
@@ -29,7 +26,8 @@ async def leave_gap(admin: AsyncAdmin, topic: TopicInfo) -> GapsByPartition:
     gap_end = offset_after_gap(max(starts), time.time_ns() // 1_000_000)
     listed = (await read_topic_settings(admin, topic.name)).get(OFFSET_GAPS, "")
     setting = with_gap(listed, starts, gap_end)
-    await _store_setting(admin, topic.name, setting)  # first, so that a restore that resumes knows of it
+    # The setting comes first, so that a restore that resumes knows of the gap.
+    await admin.alter_configs([ConfigResource("TOPIC", topic.name, {OFFSET_GAPS: setting})])
 
     for partition, start in zip(partitions, starts, strict=True):
         batches = gap_batches(start, gap_end, leader_epoch=0)
@@ -54,13 +52,3 @@ async def move_groups_past(admin: AsyncAdmin, gaps: GapsByPartition, excluded_pr
         if moved:
             with suppress(NonEmptyGroupError, GroupAuthorizationFailedError):  # it then passes the gap as it reads
                 await admin.alter_consumer_group_offsets(group.group_id, moved)
-
-
-async def _store_setting(admin: AsyncAdmin, topic: str, setting: str) -> None:
-    try:
-        await admin.alter_configs([ConfigResource("TOPIC", topic, {OFFSET_GAPS: setting})])
-    except KafkaError as error:
-        if error.error_code is not ErrorCode.INVALID_CONFIG:
-            raise
-        # A disaster cannot wait for `klamm features upgrade`.
-        logger.warning("The gap in %s will count as lag, because the cluster is not fully upgraded: %s", topic, error)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Self, cast
@@ -18,8 +17,6 @@ from ...transport.cancellation import end_tasks
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
 from ..structs import BrokerAddress
-
-logger = logging.getLogger(__name__)
 
 
 class JobStream:
@@ -49,14 +46,12 @@ class JobStream:
             async with asyncio.timeout(timeout_ms / 1000):
                 with suppress(grpc.RpcError, asyncio.InvalidStateError):  # reading tells why
                     await stream._call.write(pb.TakeJobsRequest(subscription=subscription))
-                joined = (await stream._read()).joined
+                await stream._read()  # the first response confirms that the consumer has joined
         except BaseException as error:
             stream._call.cancel()
             if isinstance(error, TimeoutError):
                 raise RequestTimedOutError(f"{address} did not let the consumer join in time") from None
             raise
-        if subscription.renew_locks and not joined.renews_locks:
-            logger.warning("broker_too_old address=%s: until it is upgraded, a job must end before its lock", address)
         return stream
 
     async def log_in_again(self, channels: Channels, timeout_ms: float) -> None:

@@ -14,19 +14,10 @@ from typing import Final
 from ...cluster.config_key import ConfigKey
 from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.features import (
-    COPIED_AUTHORS_VERSION,
-    METADATA_VERSION,
-    OFFSET_GAPS_VERSION,
-    QUEUE_TOPICS_VERSION,
-    TOPIC_IDS_VERSION,
-)
 from ...cluster.group_settings import (
     AUTHOR_KEYS,
     GROUP_CONFIG_KEYS,
     GROUPS_WITH_SETTINGS_MAX,
-    QUEUE_TOPICS,
-    SHARE_START,
     Author,
     has_author,
 )
@@ -73,9 +64,6 @@ _NO_CLIENT_METRICS: Final = ItemError(
     ErrorCode.INVALID_REQUEST,
     "Klamm does not collect metrics from clients (KIP-714), so it has no subscriptions to client metrics.",
 )
-_NO_COPIED_AUTHORS: Final = ItemError(
-    ErrorCode.INVALID_CONFIG, "To copy a group's settings with their authors, first run: klamm features upgrade"
-)
 _SCOPES: Final[Mapping[int, str]] = {CONFIG_RESOURCE_TOPIC: "topic", CONFIG_RESOURCE_GROUP: "group"}
 
 
@@ -87,7 +75,7 @@ def decide_incremental_alter_configs(
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} resources in one request")
     records: list[MetadataRecord] = []
     outcomes = []
-    key_check = KeyCheck(image.metadata_version)
+    key_check = KeyCheck()
     counts = Counter(kind for kind, _ in image.configs)
     times_named = Counter((resource.resource_type, resource.resource_name) for resource in command.resources)
     for resource in command.resources:
@@ -126,23 +114,15 @@ def with_partition_records(image: MetadataImage, records: list[MetadataRecord]) 
 class KeyCheck:
     """Checks the keys and values of one command, and describes errors to the user."""
 
-    def __init__(self, metadata_version: int = METADATA_VERSION) -> None:
+    def __init__(self) -> None:
         self._unknown = 0
-        self._group_keys = dict(GROUP_CONFIG_KEYS)
-        if metadata_version < QUEUE_TOPICS_VERSION:
-            del self._group_keys[QUEUE_TOPICS]
-        self._topic_keys = dict(TOPIC_CONFIG_KEYS)
-        if metadata_version < TOPIC_IDS_VERSION:
-            del self._topic_keys[TOPIC_IDS]
-        if metadata_version < OFFSET_GAPS_VERSION:
-            del self._topic_keys[OFFSET_GAPS]
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
         if resource_type == CONFIG_RESOURCE_TOPIC:
-            return self._topic_keys
+            return TOPIC_CONFIG_KEYS
         if resource_type == CONFIG_RESOURCE_GROUP:
-            return self._group_keys
+            return GROUP_CONFIG_KEYS
         return {key: dynamic_key(key)} if key not in CLUSTER_CONFIG_KEYS and is_dynamic(key) else CLUSTER_CONFIG_KEYS
 
     def problem(self, key: str, value: str, resource_type: int = CONFIG_RESOURCE_TOPIC) -> str | None:
@@ -166,13 +146,12 @@ def _changes(
     if error is not None:
         return error
     stored = image.configs.get(key, {})
-    has_copied_authors = image.metadata_version >= COPIED_AUTHORS_VERSION
     wanted: dict[str, str | None] = {}
     for config in resource.configs:
         if config.name in wanted:
             return ItemError(ErrorCode.INVALID_REQUEST, f"configuration {config.name!r} is named more than once")
         if names_author(resource, config):
-            value: str | ItemError | None = config.value if has_copied_authors else _NO_COPIED_AUTHORS
+            value: str | ItemError | None = config.value
         else:
             value = _new_value(resource, config, stored, key_check)
         if isinstance(value, ItemError):
@@ -183,7 +162,7 @@ def _changes(
         wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS, OFFSET_GAPS})
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
-        if name in wanted and (name != SHARE_START or has_copied_authors):
+        if name in wanted:
             encoded = author.encode() if author.principal else ""
             if copied_author is not None:  # `further_rights` has asked for Alter on the cluster
                 encoded = copied_author

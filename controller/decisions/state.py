@@ -15,7 +15,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, REPLACEABLE_SECRET_VERSION
+from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION, UNKNOWN_FORMAT
 from ...cluster.group_settings import Author
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
@@ -24,7 +24,7 @@ from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId, MetadataOffset, TopicId
 from ...proto.metadata_pb2 import ControllerSnapshot, ControllerTenure, MetadataRecord, RememberedResponse
-from ..raft.contract import PRERELEASE_DATA, WAY_OUT, StateError
+from ..raft.contract import WAY_OUT, StateError
 from .activation import decide_allocate_producer_ids, decide_become_controller
 from .alter_partition import decide_alter_partition
 from .brokers import (
@@ -116,7 +116,7 @@ def require_known(version: int) -> None:
     :raises StateError: this controller does not support this level of metadata.version, so its state would differ
     """
     if 0 < version < FIRST_METADATA_VERSION:
-        raise StateError(PRERELEASE_DATA)
+        raise StateError(f"the metadata {UNKNOWN_FORMAT}")
     if version > METADATA_VERSION:
         raise StateError(
             "the metadata was written by a newer version of Klamm; upgrade this controller to a version that supports "
@@ -226,13 +226,6 @@ def _refusal(state: ControllerState, command: Command) -> ControllerResult | Non
         return refused(
             ErrorCode.NOT_CONTROLLER,
             f"controller epoch {command.controller_epoch} is over; it is {image.controller_epoch} now",
-        )
-    if kind == "replace_secret" and image.metadata_version < REPLACEABLE_SECRET_VERSION:
-        # Older controllers take it for an empty command, so it must leave the state unchanged here, too.
-        return refused(
-            ErrorCode.INVALID_REQUEST,
-            f"replacing the secret needs metadata.version {REPLACEABLE_SECRET_VERSION}; upgrade all nodes, and run "
-            "`klamm features upgrade`",
         )
     return None
 

@@ -55,7 +55,7 @@ class _TopicCreation:
     def __init__(self, image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int) -> None:
         self._image = image
         self._seed = seed
-        self._key_check = KeyCheck(image.metadata_version)
+        self._key_check = KeyCheck()
         self._times_named = Counter(topic.name for topic in command.topics)
         self._placer: ReplicaPlacer | None = None
         self._by_collision_key: dict[str, str] | None = None

@@ -68,10 +68,6 @@ class DataFolderError(RaftError):
     """The data folder cannot be used; the message names the file and what to do."""
 
 
-PRERELEASE_DATA: Final = (
-    "the metadata was written by a development build from before Klamm's first release, and this version cannot read "
-    "it. Nothing was deleted. Run `klamm backup` with the build that wrote it, and `klamm restore` into a new cluster"
-)
 WAY_OUT: Final = (
     "If a majority of the controllers still has its data, this one can start empty and copy everything from the "
     "leader: stop it, run `klamm node format readmit --set-aside --config FILE` with its configuration "
@@ -87,8 +83,8 @@ JOIN_INSTEAD: Final = (
 """The advice for a controller that was formatted with `new` by mistake."""
 
 
-class PrereleaseDataError(DataFolderError):
-    """The folder is intact, but has a format from before the first release."""
+class FolderFormatError(DataFolderError):
+    """The folder is intact, but has a format that this version of Klamm cannot read."""
 
 
 class StateError(RaftError):

@@ -39,10 +39,11 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
+from ...cluster.features import UNKNOWN_FORMAT
 from ...cluster.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPERTIES, describe_other_owner
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
-from .contract import NO_OP, PRERELEASE_DATA, WAY_OUT, DataFolderError, PrereleaseDataError
+from .contract import NO_OP, WAY_OUT, DataFolderError, FolderFormatError
 from .durable_files import DiskFiles, DurableFiles, Lock, read_or_refuse, repair_file
 from .journal import Journal
 from .snapshot_store import SnapshotStore
@@ -52,8 +53,7 @@ from .voters import DIRECTORY_ID_BYTES
 logger = logging.getLogger(__name__)
 
 MARKER: Final = QUORUM_PROPERTIES
-_MARKER_VERSION: Final = "2"
-_PRERELEASE_MARKER_VERSION: Final = "1"
+_MARKER_VERSION: Final = "3"
 FIRST_USERS: Final = ".first-users"
 RECOVERED: Final = "recovered.snapshot"
 """Exists while `klamm recover` writes the folder, and then becomes its snapshot."""
@@ -443,16 +443,16 @@ def _encode_marker(properties: QuorumProperties) -> bytes:
 def read_marker(disk: DurableFiles, folder: Path) -> QuorumProperties | None:
     """Returns None if there is none.
 
-    :raises DataFolderError: it is damaged, or from before the first release
+    :raises DataFolderError: it is damaged, or has another format
     """
     path = folder / MARKER
     data = read_or_refuse(disk, path)
     if data is None:
         return None
     lines = decode_properties(data, path, WAY_OUT)
-    if lines.get("version") == _PRERELEASE_MARKER_VERSION:
-        raise PrereleaseDataError(f"{folder}: {PRERELEASE_DATA}")
     try:
+        if lines["version"] != _MARKER_VERSION:
+            raise FolderFormatError(f"{folder} {UNKNOWN_FORMAT}")
         return QuorumProperties(
             quorum_id=lines["quorum.id"],
             state=FolderState(lines["state"]),

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ...proto.identifiers import NodeId
 from ...proto.recovery_pb2 import ControllerSurvey
 from ..decisions.state import ControllerState, apply, require_known
-from ..raft.contract import NO_OP, REGULAR, WAY_OUT, DataFolderError, Entry, PrereleaseDataError
+from ..raft.contract import NO_OP, REGULAR, WAY_OUT, DataFolderError, Entry, FolderFormatError
 from ..raft.durable_files import DurableFiles, read_or_refuse
 from ..raft.journal import Journal
 from ..raft.journal_format import encode_file, scan_journal
@@ -123,7 +123,7 @@ def _check_owner(folder: ControllerFolder) -> None:
     check_is_controllers(folder.disk, folder.path)
     try:
         marker = read_marker(folder.disk, folder.path)
-    except PrereleaseDataError:
+    except FolderFormatError:
         raise
     except DataFolderError:
         return

@@ -54,7 +54,7 @@ from .settings import SortedSettings
 if TYPE_CHECKING:
     from ...client.operations.status.cluster_status import ClusterStatus
 
-STATE_VERSION: Final = 2
+STATE_VERSION: Final = 3
 FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
 LOCK_FILE: Final = "lock"
 _OWN_NAMES: Final = (

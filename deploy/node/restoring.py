@@ -24,7 +24,6 @@ from ...broker.bucket.round_objects import (
     RoundName,
     decode,
     image_of,
-    remove_secret,
     round_names,
 )
 from ...broker.bucket.store import Store, UnreadableObjectError
@@ -112,8 +111,6 @@ class Machine:
             tried.add(name := usable[-1])
             try:
                 state = decode(Round, name.key, await self.store.get(name.key))
-                for record in state.records:  # the rounds of a preview have secrets
-                    remove_secret(record)
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
                 plan.restored_ms = SystemClock().wall_ms()
                 plan.workers.update(workers)

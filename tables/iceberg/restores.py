@@ -29,8 +29,7 @@ def follow_restores(
 
     :raises SinkError: the offset of an assigned partition has not
     """
-    noted = table.properties.get(_LAST_GAP_END)  # a table of a preview has none
-    known_end = end_of_last_gap(gap_setting) if noted is None else int(noted)
+    known_end = int(table.properties.get(_LAST_GAP_END, 0))
     lost = {
         partition
         for partition, offset in offsets.items()
@@ -39,5 +38,5 @@ def follow_restores(
     for name in assigned:
         if name.partition in lost:
             raise SinkError(f"a restore has lost {name}, and its new records have old offsets; choose another table")
-    if noted is None or (not lost and end_of_last_gap(gap_setting) > known_end):
+    if not lost and end_of_last_gap(gap_setting) > known_end:
         table.commit(None, {}, {}, restore_properties(gap_setting))

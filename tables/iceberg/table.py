@@ -31,6 +31,9 @@ from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
 
 REWRITTEN_AT: Final = "klamm.rewritten.sequence-number"
 """A property: the snapshot in which a column was replaced. The files of earlier ones lack the new column."""
+_FORMAT_KEY: Final = "klamm.format"
+_FORMAT: Final = "1"
+"""The layout of the sink's own columns and properties. A sink refuses to continue a table with any other."""
 _OFFSET: Final = "klamm.offset."
 _TOPIC_ID: Final = "klamm.topic-id"
 _PROPERTIES: Final = {
@@ -76,6 +79,7 @@ class SinkTable:
         self.own_names = frozenset(self.prefix + name for name in _OWN_NAMES)
         """Those of the columns that are not for fields of the values."""
         self._settings = {
+            _FORMAT_KEY: _FORMAT,
             "klamm.topic": settings.topic,
             _TOPIC_ID: settings.topic_id,
             "klamm.mode": self.mode,
@@ -87,6 +91,8 @@ class SinkTable:
         self.iceberg = self._open(catalog)
         if self.iceberg.format_version != 2:
             raise SinkError(f"the table {name} must have version 2 of Iceberg's format; choose another table")
+        if _TOPIC_ID in self.properties and self.properties.get(_FORMAT_KEY) != _FORMAT:
+            raise SinkError(f"{name} was written by another version of Klamm; use that one, or choose another table")
         self._upkeep = Upkeep(self.iceberg, lambda: self._summary(self._offsets()))
 
     def _open(self, catalog: Catalog) -> Any:

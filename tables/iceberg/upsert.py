@@ -50,8 +50,6 @@ class UpsertTable(SinkTable):
         self._deleted_keys = deleted_keys
         self.lost_values = 0
         """How many placeholders in its commits have become null."""
-        if self.properties.get("klamm.mode") == self.mode and f"{self.prefix}raw_key" in self.columns().names:
-            raise SinkError(f"an earlier version has written {self.name}, with other keys; choose another table")
         if "klamm.mode" not in self.properties and Change(self.iceberg).files():
             raise SinkError(f"{self.name} has rows whose keys an upsert cannot know; begin with an empty table")
 

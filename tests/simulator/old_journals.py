@@ -8,7 +8,7 @@ tests/unit/controller/decisions/test_old_journals.py applies them again.
     file      zlib of: journal*
     journal   (length u32, command, digest)* 0 u32        integers are big-endian
 
-The file may only be rewritten while nobody has journals of an earlier version. After that, new decisions need new
+The file may only be rewritten until the first release has been tagged. After that, new decisions need new
 commands, or new fields in the old ones, and `--add` adds journals to the file.
 """
 

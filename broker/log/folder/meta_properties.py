@@ -21,6 +21,7 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from ....cluster.features import UNKNOWN_FORMAT
 from ....cluster.process.file_system import FileSystem, write_file_atomically
 from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
 from ....proto.identifiers import BrokerId
@@ -31,7 +32,7 @@ from ..errors import CorruptFileError, DirectoryFailedError, LogDirectoryError
 META_PROPERTIES_COPY: Final = "meta.properties.copy"
 _VERSION: Final = "1"
 _FORMAT_KEY: Final = "klamm.format"
-_FORMAT: Final = "1"
+_FORMAT: Final = "2"
 """The layout of Klamm's own files in a log directory. A broker refuses a directory with any other."""
 _CHECKSUM_LINE: Final = "klamm.crc32c={:08x}\n"
 _FOR_TESTS: Final = "test.cluster"
@@ -140,11 +141,7 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         node_id = BrokerId(int(entries["node.id"]))
         directory_id = decode_uuid(entries["directory.id"])
         if entries.get(_FORMAT_KEY) != _FORMAT:
-            raise LogDirectoryError(
-                f"{folder} was written by another version of Klamm, in a format that this one cannot read. Nothing was "
-                "changed. To keep the records, run `klamm backup` with that version, and `klamm restore` into a new "
-                "cluster. Otherwise set log.dirs to a new directory"
-            )
+            raise LogDirectoryError(f"{folder} {UNKNOWN_FORMAT}. Otherwise set log.dirs to a new directory")
         of_broker = decode_uuid(entries[_BROKER_DIRECTORY_ID]) if _BROKER_DIRECTORY_ID in entries else None
         siblings = tuple(
             (decode_uuid(key.removeprefix(_SIBLING)), unquote(path))

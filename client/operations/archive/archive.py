@@ -34,8 +34,8 @@ from .confinement import check_names, check_plain, check_tree
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 9
-"""The format of the first release. Lower numbers are from development builds."""
+VERSION: Final = 11
+"""The format of a backup. A directory with any other is refused."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
@@ -516,9 +516,9 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         is_intact = checksum == _checksum(content)
         if content.pop("version") != VERSION:
             raise KafkaConfigurationError(
-                f"{path} was written by another version of Klamm; use that version, or another directory"
+                f"{path} was written by another version of Klamm. Restore it with that version, and make new backups "
+                "in another directory"
             )
-        content.pop("client_metrics", None)  # backups may have this key, but Klamm has no such subscriptions
         topics = [
             ArchivedTopic(**{**topic, "lost": [Damage(*row) for row in topic["lost"]]})
             for topic in content.pop("topics")

@@ -13,7 +13,6 @@ from ....proto.copies import COPY_OF, RESTORE_PREFIX, TOPIC_IDS, topic_ids_of_co
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
-    InvalidConfigurationError,
     KafkaConfigurationError,
     KafkaError,
     PolicyViolationError,
@@ -208,8 +207,7 @@ class TopicRestore:
     async def _store_topic_ids(self, there: TopicInfo) -> None:
         """Notes that the topic continues the offsets of the saved one, so that a sink can continue its table."""
         topic_ids = topic_ids_of_copy(str(there.topic_id), self._topic.topic_id, self._topic.settings)
-        with suppress(InvalidConfigurationError):  # the cluster is not fully upgraded; a sink then refuses to go on
-            await self._alter({TOPIC_IDS: topic_ids})
+        await self._alter({TOPIC_IDS: topic_ids})
 
     async def _alter(self, settings: Mapping[str, str | None]) -> None:
         await self._admin.alter_configs([ConfigResource("TOPIC", self._topic.name, settings)])

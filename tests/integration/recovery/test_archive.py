@@ -14,6 +14,7 @@ from typing import Any
 from unittest.mock import ANY
 
 import pytest
+from harness.folder_contents import contents_of
 from harness.klamm_command import run_klamm
 from harness.waiting import wait_for
 from klamm.client import (
@@ -30,7 +31,7 @@ from klamm.client import (
 )
 from klamm.client.admin.security import ClientQuota
 from klamm.client.operations.archive import backup as backing_up
-from klamm.client.operations.archive.archive import Archive
+from klamm.client.operations.archive.archive import VERSION, Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.client.operations.archive.topic_restore import TopicRestore
@@ -355,6 +356,20 @@ def test_a_restore_brings_back_no_rights_unasked(tmp_path: Path) -> None:
         asked = asyncio.run(restore(tmp_path, with_rights=True, bootstrap_servers=servers))
         assert (admin.describe_acls(), admin.describe_client_quotas()) == ([RULE], QUOTAS[:1])
         assert asked.rights_back == unasked.rights_left_out == ["user 'ann'", f"ACL {str(RULE)!r}"]
+
+
+def test_a_backup_in_another_format_is_refused_and_left_as_it_is(
+    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("klamm.client.operations.archive.archive.VERSION", VERSION - 1)
+        asyncio.run(back_up(tmp_path, ["drafts"], bootstrap_servers=source))
+    before = contents_of(tmp_path)
+
+    for operation in (back_up, restore):
+        with pytest.raises(KafkaConfigurationError, match="another version"):
+            asyncio.run(operation(tmp_path, bootstrap_servers=source))
+    assert contents_of(tmp_path) == before
 
 
 def test_users_log_in_with_their_old_passwords(source: str, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.samples import sample
 from harness.waiting import WAIT_MS
-from klamm.broker.bucket.round_objects import RoundName, decode, encode, image_of
+from klamm.broker.bucket.round_objects import RoundName, decode, encode, image_of, remove_secret
 from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.security.login_token import LoginTokens
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
@@ -224,20 +224,23 @@ def test_clients_carry_on_when_the_secret_is_replaced(cluster: LocalCluster, tmp
         consumer.commit()
 
 
-def bucket_with_secrets(cluster: LocalCluster, folder: Path) -> str:
-    """Writes a round without records that has all secrets, as those of a preview do. Returns the bucket's URL."""
+def bucket_with_metadata(cluster: LocalCluster, folder: Path) -> str:
+    """Writes a round with the cluster's metadata, but without its topics. Returns the bucket's URL."""
     image = replace(image_in_nodes(cluster), topics={}, topic_names={}, remote_logs={})
     name = RoundName(str(image.cluster_id), image.end_offset, time_ms=1, is_full=True)
     path = folder / "bucket" / name.key
     path.parent.mkdir(parents=True)
-    path.write_bytes(encode(Round(number=name.number, time_ms=name.time_ms, records=image.to_records())))
+    records = list(image.to_records())
+    for record in records:
+        remove_secret(record)
+    path.write_bytes(encode(Round(number=name.number, time_ms=name.time_ms, records=records)))
     return f"file://{folder}/bucket"
 
 
 def test_a_restore_is_secure_and_asks_for_the_secrets_instead_of_copying_them(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
-    said = klamm("restore", bucket_with_secrets(cluster, tmp_path), "--folder=copy", "--brokers=1", folder=tmp_path)
+    said = klamm("restore", bucket_with_metadata(cluster, tmp_path), "--folder=copy", "--brokers=1", folder=tmp_path)
     for name in (*dynamic_secrets(cluster), "metric.reporters"):
         assert name in said
     layout = StandingCluster.load(tmp_path / "copy").layout
@@ -250,7 +253,7 @@ def test_a_restore_is_secure_and_asks_for_the_secrets_instead_of_copying_them(
 
 @pytest.mark.hole("50-open-restore")
 def test_a_cluster_with_acls_is_restored_into_open_nodes_only_on_request(cluster: LocalCluster, tmp_path: Path) -> None:
-    url = bucket_with_secrets(cluster, tmp_path)
+    url = bucket_with_metadata(cluster, tmp_path)
     klamm("restore", url, "--folder=copy", "--brokers=1", "--no-secure", folder=tmp_path)
     layout = StandingCluster.load(tmp_path / "copy").layout
     assert not layout.is_secure

@@ -14,6 +14,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from harness.folder_contents import contents_of
 from harness.iceberg import read_twice
 from klamm.tables.iceberg import SinkError, upkeep
 from klamm.tables.iceberg.catalog import FolderCatalog
@@ -339,6 +340,16 @@ def test_a_folder_in_another_place_is_refused(lake: Lake, tmp_path: Path, action
     lake.folder = action(lake.folder, tmp_path / "copy")
     with pytest.raises((SinkError, FileNotFoundError), match="was moved"):
         lake.open()
+
+
+def test_a_table_in_another_format_is_refused_and_left_as_it_is(lake: Lake) -> None:
+    table = lake.open()
+    add(table)
+    table.iceberg.transaction().remove_properties("klamm.format").commit_transaction()
+    before = contents_of(lake.folder)
+    with pytest.raises(SinkError, match="another version"):
+        lake.open()
+    assert contents_of(lake.folder) == before
 
 
 @pytest.mark.hole("51-table-folders")

@@ -100,7 +100,7 @@ MUTANTS: Final = (
         "A restored cluster deletes below the old prefix without `--take-over`.",
         "The old cluster may still be running.",
         rewrite(Sweeper, "sweep", ("last.name.cluster_id, OWNS)", 'last.name.cluster_id, "rounds/restored-from-")')),
-        rewrite(Sweeper, "_sweep_old_clusters", ("{OWNS}", "rounds/restored-from-")),
+        rewrite(Sweeper, "_sweep_old_clusters", ('await bucket.get(f"{bucket.prefix}{OWNS}{cluster_id}")', 'b"0"')),
         rule="B13",
     ),
     _mutant(

@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 import pytest
-from klamm.broker.bucket.round_objects import round_names
+from klamm.broker.bucket.round_objects import OWNS, round_names
 from klamm.client import ConfigResource
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
@@ -171,3 +171,18 @@ def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
         assert values[third.gaps()[-1].stop] == 30
 
     run(scenario)
+
+
+def test_the_old_rounds_stay_if_the_time_of_the_take_over_is_unknown() -> None:
+    async def scenario(first: Cluster) -> None:
+        await write_history(first)
+        first_id = id_of(first)
+        second = await replace(first)
+        await second.bucket.put(f"{id_of(second)}/{OWNS}{first_id}", b"")
+        keys = keys_under(second, first_id)
+        assert round_names(keys)
+
+        await asyncio.sleep(65)
+        assert keys_under(second, first_id) == keys
+
+    run(scenario, retention_ms=30_000)

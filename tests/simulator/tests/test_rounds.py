@@ -29,7 +29,6 @@ from klamm.deploy.node.lineage import take_over
 from klamm.deploy.node.restore import _describe
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.offset_gaps import OFFSET_GAPS
-from klamm.proto.rounds_pb2 import RoundResponse
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, rounds_of, start
@@ -538,7 +537,6 @@ def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_misse
         ("_schemas", "depend on _schemas-0"),
         ("t", "no earlier round"),
         ("t", "damaged"),
-        ("t", "older release"),
         ("t", "which transactions have committed"),
     ],
 )
@@ -564,8 +562,6 @@ def test_the_status_says_why_no_round_is_possible(
         elif reason == "damaged":
             rounds_of(it.world).last = None
             it.bucket.damage(names[-1].key)
-        elif reason == "older release":
-            monkeypatch.setattr(cuts.Cuts, "_list_ties", AsyncMock(return_value=RoundResponse()))
         elif reason == "which transactions have committed":
             monkeypatch.setattr(cuts, "decode_batch", lambda *_: [])  # as if compaction had removed the records
         await as_client(it.world, transact(it.world))

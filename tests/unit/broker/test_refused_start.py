@@ -170,12 +170,12 @@ def test_two_brokers_that_start_in_one_new_folder(tmp_path: Path) -> None:
         third.take()
 
 
-@pytest.mark.parametrize("line", ["", "klamm.format=2\n"], ids=["older", "newer"])
+@pytest.mark.parametrize("line", ["klamm.format=1\n", "klamm.format=3\n", ""], ids=["older", "newer", "none"])
 def test_a_folder_in_another_format_is_refused_and_left_as_it_is(folder: Path, line: str) -> None:
-    content = (folder / "meta.properties").read_text().replace("klamm.format=1\n", line)
+    content = (folder / "meta.properties").read_text().replace("klamm.format=2\n", line)
     write_meta_properties(RealFileSystem(), str(folder), content.encode())
     before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-    with pytest.raises(LogDirectoryError, match=r"another version of Klamm.*klamm backup"):
+    with pytest.raises(LogDirectoryError, match=r"another version of Klamm.*klamm migrate"):
         LogManager.open(folder, node_id=NODE, clock=SystemClock())
     assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 

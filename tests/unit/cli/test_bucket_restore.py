@@ -7,7 +7,12 @@ import sys
 from pathlib import Path
 
 import pytest
+from harness.folder_contents import contents_of
 from harness.klamm_command import run_klamm
+from klamm.broker.bucket.round_objects import RESTORED_FROM, RoundName, encode
+from klamm.cluster.features import FIRST_METADATA_VERSION
+from klamm.cluster.records import cluster_record
+from klamm.proto.rounds_pb2 import RestorePlan, Round
 
 pytestmark = pytest.mark.job("slow")
 
@@ -40,6 +45,25 @@ def test_a_mistyped_folder_is_named_and_not_created(tmp_path: Path) -> None:
     assert refused.returncode == 1
     assert "bukcet" in refused.stderr
     assert not mistyped.exists()
+
+
+@pytest.mark.parametrize("option", ["--take-over", "--check", "--rehearse", "--take-over-for=second"])
+def test_a_bucket_below_the_first_level_is_refused_and_left_as_it_is(option: str, tmp_path: Path) -> None:
+    bucket = tmp_path / "bucket"
+    record = cluster_record("second", secret=b"s" * 32, metadata_version=FIRST_METADATA_VERSION - 1)
+    state = Round(number=1, time_ms=1, records=[record])
+    round_path = bucket / RoundName("second", state.number, state.time_ms, is_full=True).key
+    round_path.parent.mkdir(parents=True)
+    round_path.write_bytes(encode(state))
+    plan = RestorePlan(round=state, cluster_id="second", old_cluster_id="first")
+    (bucket / f"second/{RESTORED_FROM}first").write_bytes(encode(plan))
+    before = contents_of(bucket)
+
+    refused = run_klamm("restore", bucket.as_uri(), option, folder=tmp_path, is_known=True)
+
+    assert refused.returncode == 1
+    assert "another version" in refused.stderr
+    assert contents_of(bucket) == before
 
 
 def test_a_chosen_port_that_is_taken_is_not_replaced_by_another(tmp_path: Path) -> None:

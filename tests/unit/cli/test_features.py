@@ -12,10 +12,10 @@ from klamm.client.structs import UpgradeType
 
 def test_describe(monkeypatch: pytest.MonkeyPatch) -> None:
     admin = MagicMock()
-    admin.describe_cluster.return_value.configure_mock(metadata_version=33, metadata_version_max=34)
+    admin.describe_cluster.return_value.configure_mock(metadata_version=40, metadata_version_max=41)
     connect_commands_to(admin, monkeypatch)
     row, _, advice = klamm("features", "describe").stdout.splitlines()[-3:]
-    assert row.split() == ["metadata.version", "33", "34"]
+    assert row.split() == ["metadata.version", "40", "41"]
     assert advice.endswith("klamm features upgrade")
 
 

@@ -10,7 +10,7 @@ import pytest
 from harness.fake_controllers import until
 from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.one_controller import OneController, create_command, register_command
-from klamm.cluster.features import METADATA_VERSION
+from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import PROPOSALS_MAX, new_cluster_id
 from klamm.controller.decisions.limits import ENTRIES_PER_COMMAND_MAX
@@ -265,12 +265,12 @@ def test_the_level_is_never_lowered_or_raised_beyond_what_all_nodes_support(
     run(test)
 
 
-def test_a_command_from_before_the_first_release_is_not_applied() -> None:
+def test_a_command_below_the_first_level_is_not_applied() -> None:
     machine = MetadataStateMachine(MetadataLog())
-    command = Command(decision_version=15)
+    command = Command(decision_version=FIRST_METADATA_VERSION - 1)
     command.become_controller.controller_epoch = 1
     command.become_controller.proposed_cluster_id = "c" * 22
-    with pytest.raises(StateError, match="first release"):
+    with pytest.raises(StateError, match="another version"):
         machine.apply(command.SerializeToString(), 2, 1)
     assert machine.image.end_offset == 0
 

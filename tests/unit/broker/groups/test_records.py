@@ -71,7 +71,7 @@ def test_offset_is_written_in_key_version_1_and_value_version_3() -> None:
 
 
 def test_the_topic_id_is_read_from_version_4_too() -> None:
-    """KAFKA-19154. Earlier versions of Klamm wrote that."""
+    """Apache Kafka writes that (KAFKA-19154)."""
     topic_id = TopicId(int=2**127 + 5)
     value = struct.pack(">hqi2sq3s", 4, 7, 2, b"\x02m", 99, b"\x01\x00\x10") + topic_id.bytes
     assert parse_offset_value(value) == OffsetValue(Offset(7), LeaderEpoch(2), "m", 99, topic_id=topic_id)

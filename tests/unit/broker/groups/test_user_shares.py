@@ -134,7 +134,7 @@ def test_the_members_of_one_user_leave_room_for_another(add: Add) -> None:
     run(scenario, member_metadata_bytes_max=60_000)
 
 
-@pytest.mark.parametrize("writer", ["greedy", ""], ids=["with an account", "of an older version"])
+@pytest.mark.parametrize("writer", ["greedy", ""], ids=["with an account", "without one"])
 def test_state_beyond_the_limit_is_taken_over_and_shuts_nobody_out(writer: str) -> None:
     async def main(loop: VirtualLoop) -> None:
         topics = {"wide": 200}

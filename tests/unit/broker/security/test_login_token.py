@@ -10,7 +10,6 @@ from dataclasses import replace
 import pytest
 from klamm.broker.security.login_token import LoginTokens
 from klamm.broker.security.sasl.exchange import LoginError
-from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import cluster_record, scram_credential_record
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
@@ -85,8 +84,8 @@ def test_the_token_of_a_user_in_jaas_ends_with_the_password() -> None:
             LoginTokens(lambda: image, jaas_users=users).check(token, 999)
 
 
-def tokens_of(cluster_id: str, metadata_version: int = METADATA_VERSION) -> LoginTokens:
-    image = replace(MetadataImage.empty(), cluster_id=cluster_id, secret=b"s" * 32, metadata_version=metadata_version)
+def tokens_of(cluster_id: str) -> LoginTokens:
+    image = replace(MetadataImage.empty(), cluster_id=cluster_id, secret=b"s" * 32)
     return LoginTokens(lambda: image, has_provider=True)
 
 
@@ -98,11 +97,12 @@ def test_a_token_is_refused_by_another_cluster_with_the_same_secret() -> None:
         tokens_of("b" * 22).check(token, 999)
 
 
-def test_tokens_are_signed_as_by_the_first_release_until_the_upgrade_is_finalized() -> None:
+def test_a_token_that_is_signed_without_the_cluster_and_the_listener_is_refused() -> None:
     text = struct.pack(">Bq", 2, 1000) + b"ann"
     key = hmac.digest(b"s" * 32, b"login token\0identity provider", "sha256")
     token = base64.urlsafe_b64encode(hmac.digest(key, text, "sha256") + text).decode()
-    assert tokens_of("a" * 22, FIRST_METADATA_VERSION).issue("ann", 1000, of_provider=True) == token
+    with pytest.raises(LoginError):
+        tokens_of("a" * 22).check(token, 999)
 
 
 @pytest.mark.hole("49-token-lifetime")

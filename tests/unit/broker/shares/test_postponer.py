@@ -17,7 +17,6 @@ from klamm.broker.shares import postponer, share_partition
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, FetchLimits, Progress
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import Snapshot
-from klamm.cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from klamm.cluster.group_settings import Author
 from klamm.cluster.security.acls import Operation, Permission
 from klamm.proto.errors import ErrorCode
@@ -187,11 +186,10 @@ async def test_a_group_uses_the_ladder_only_if_a_writer_of_the_topic_has_set_it_
 async def test_a_queue_without_a_list_of_topics_has_the_author_of_its_dead_letters(leader: ShareLeader) -> None:
     refusal = leader.share_manager.context.authors.retry_refusal
     leader.configure(share_queue_topics="")
-    assert refusal("t", leader.settings, "t", METADATA_VERSION)
+    assert refusal("t", leader.settings, "t")
     leader.configure(errors_deadletterqueue_copy_record_enable_author=ADMIN)
-    assert not refusal("t", leader.settings, "t", METADATA_VERSION)
-    assert refusal(GROUP, leader.settings, "t", METADATA_VERSION)
-    assert not refusal(GROUP, leader.settings, "t", FIRST_METADATA_VERSION)
+    assert not refusal("t", leader.settings, "t")
+    assert refusal(GROUP, leader.settings, "t")
 
 
 @pytest.mark.work_for_users("Retrying a released job")

@@ -7,10 +7,7 @@ from typing import Any
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import cluster_of
-from klamm.cluster.features import QUEUE_TOPICS_VERSION
-from klamm.cluster.group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, QUEUE_TOPICS, GroupSettings
-from klamm.cluster.records import CONFIG_RESOURCE_GROUP
-from klamm.controller.decisions.configs import KeyCheck
+from klamm.cluster.group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, GroupSettings
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
 from klamm.proto.errors import ErrorCode
@@ -284,8 +281,3 @@ def test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged() -> None:
     assert authors_after(ann, {DEAD_LETTER_TOPIC: "dlq.g"}, replace=True) == (ann, "")
     authors_after(ann, {DEAD_LETTER_TOPIC: None})
     assert not cluster.image.group_overrides("g")
-
-
-def test_a_queue_lists_its_topics_only_when_all_controllers_know_the_setting() -> None:
-    assert KeyCheck(QUEUE_TOPICS_VERSION - 1).problem(QUEUE_TOPICS, "jobs", CONFIG_RESOURCE_GROUP)
-    assert not KeyCheck(QUEUE_TOPICS_VERSION).problem(QUEUE_TOPICS, "jobs", CONFIG_RESOURCE_GROUP)

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from harness.metadata_cluster import MetadataCluster
-from klamm.cluster.delta import MetadataDelta
-from klamm.cluster.features import TIERED_COPIES_VERSION
 from klamm.cluster.remote_log import SYSTEM_ENABLE, tiering_error
 from klamm.cluster.topic_config import TopicConfig
 from klamm.controller.decisions.state import ControllerState
@@ -116,9 +113,6 @@ def test_a_default_of_compaction_keeps_a_topic_from_being_tiered_but_does_not_re
     assert TopicConfig.resolve(ON, defaults).cleanup_policy == "delete"
 
 
-def test_a_copy_is_tiered_once_the_level_allows_it(cluster: MetadataCluster) -> None:
+def test_a_copy_can_be_tiered(cluster: MetadataCluster) -> None:
     assert not cluster.create_topic("copy", 1, 1, klamm_copy_of="source", remote_storage_enable="true").error_code
-    before_upgrade = replace(cluster.image, metadata_version=TIERED_COPIES_VERSION - 1)
-    assert not before_upgrade.topic_config("copy").tiered
     assert cluster.image.topic_config("copy").tiered
-    assert "copy" in MetadataDelta.between(before_upgrade, cluster.image).configs_changed

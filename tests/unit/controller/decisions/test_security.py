@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, check_round_trips
-from klamm.cluster.features import FIRST_METADATA_VERSION
 from klamm.cluster.security.acls import AccessControlFilter, PatternType
 from klamm.cluster.security.quotas import CLIENT_ID, IP, USER, entity_parts
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
@@ -202,12 +200,6 @@ def test_a_quota_that_makes_no_sense_is_refused(
     assert not cluster.image.quotas
 
 
-def test_the_secret_is_replaced_only_once_all_controllers_know_the_command(cluster: MetadataCluster) -> None:
+def test_the_secret_can_be_replaced(cluster: MetadataCluster) -> None:
     assert not cluster.run(replace_secret=pb.ReplaceSecretCommand(secret=b"x" * 32)).response.error_code
     assert check_round_trips(cluster.state).image.secret == b"x" * 32
-
-    before_upgrade = replace(cluster.state, image=replace(cluster.image, metadata_version=FIRST_METADATA_VERSION))
-    cluster.state = before_upgrade
-    applied = cluster.run(replace_secret=pb.ReplaceSecretCommand(secret=b"y" * 32))
-    assert applied.response.error_code == ErrorCode.INVALID_REQUEST
-    assert applied.state == before_upgrade

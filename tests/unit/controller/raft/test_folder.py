@@ -164,14 +164,15 @@ def test_a_controller_that_has_its_files_is_readmitted_only_when_they_are_set_as
     assert again is not None and not again.is_learner and again.properties.learner_id == 0
 
 
-def test_a_folder_from_before_the_first_release_is_refused_and_left_as_it_is() -> None:
+@pytest.mark.parametrize("version", ["2", "4"], ids=["older", "newer"])
+def test_a_folder_in_another_format_is_refused_and_left_as_it_is(version: str) -> None:
     disk = member()
     lines = decode_properties(disk.read(FOLDER / MARKER) or b"", FOLDER / MARKER, "")
-    disk.replace(FOLDER / MARKER, encode_properties(lines | {"version": "1"}))
+    disk.replace(FOLDER / MARKER, encode_properties(lines | {"version": version}))
     before = {name: disk.read(FOLDER / name) for name in disk.names(FOLDER)}
-    with pytest.raises(DataFolderError, match="before Klamm's first release"):
+    with pytest.raises(DataFolderError, match="another version"):
         open_folder(disk)
-    with pytest.raises(DataFolderError, match="before Klamm's first release"):
+    with pytest.raises(DataFolderError, match="another version"):
         survey_controller(ControllerFolder(disk, FOLDER, "q", Voter(NodeId(0)), tuple(VOTERS)))
     assert {name: disk.read(FOLDER / name) for name in disk.names(FOLDER)} == before
 

@@ -62,7 +62,7 @@ def test_notes_on_another_volume_tell_a_first_start_from_lost_data(tmp_path: Pat
     assert not is_formatted(tmp_path / "emptied", THREE, first_start)
 
 
-def test_a_folder_that_was_formatted_before_there_were_notes_is_noted(tmp_path: Path) -> None:
+def test_a_folder_that_was_formatted_without_notes_is_noted_later(tmp_path: Path) -> None:
     notes = tmp_path / "notes"
     notes.mkdir()
     assert is_formatted(tmp_path / "data", THREE, FirstStart(new_quorum=True))

@@ -167,7 +167,7 @@ def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
     assert set(cluster.states().values()) == {ProcessState.DOWN}
 
 
-@pytest.mark.parametrize("content", ["", "{}", "[]", '{"version": 99}', '{"version": 2, "processes": 3}'])
+@pytest.mark.parametrize("content", ["", "{}", "[]", '{"version": 99}', '{"version": 3, "processes": 3}'])
 def test_the_error_for_unreadable_state_names_the_remedy(clusters: Clusters, content: str) -> None:
     clusters.create()
     state_path(clusters.folder).write_text(content, encoding="utf-8")

@@ -477,7 +477,7 @@ def test_a_marker_that_was_meant_for_an_earlier_leadership_of_the_broker_is_refu
 
 
 def test_operators_may_end_any_number_of_transactions_of_one_epoch() -> None:
-    """Their markers, and those of earlier versions of Klamm, have no number."""
+    """Their markers have no number."""
 
     async def test(cluster: TransactionalReplicas) -> None:
         for sequence, decision in enumerate((10, 0, 0)):
