@@ -107,22 +107,39 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     # `wait_for` and `gather` run the coroutine in another task.
 
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Read[Polled[V, K]]:
-        """Returns records by partition, like `Consumer.poll`."""
+        """Returns the next records, and moves the consumer's positions past them.
+
+        :param timeout_ms: how long to wait if no records have been fetched yet, in milliseconds
+        :param max_records: the most records to return, from all partitions together. The default is `max_poll_records`.
+        :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
+        :raises BadRecordError: the next record cannot be deserialized
+        :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
+        :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
+        :raises WakeupError: `wakeup` was called
+        :raises IllegalStateError: the consumer has neither topics nor partitions to read
+        :raises ConsumerStoppedError: the consumer is closed
+        """
         return self.getmany(timeout_ms=timeout_ms, max_records=max_records)
 
     def getmany(
         self, *partitions: Partition, timeout_ms: float = 0, max_records: int | None = None
     ) -> Read[Polled[V, K]]:
-        """Returns records as `poll` does, from these partitions or from all.
+        """Returns the next records as `poll` does, and raises the same errors.
 
         It returns no records if the consumer stops while it waits.
+
+        :param partitions: the partitions to read from. The default is all assigned ones.
+        :param timeout_ms: how long to wait if no records have been fetched yet, in milliseconds
+        :param max_records: the most records to return, from all partitions together. The default is `max_poll_records`.
+        :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         """
         only = {checked_partition(partition, "getmany") for partition in partitions}
         return self._take(timeout_ms, max_records, only, _calling_task())
 
     def getone(self, *partitions: Partition) -> Read[ConsumerRecord[V, K]]:
-        """Waits for the next record of these partitions, or of any. Await the result.
+        """Returns the next record, and waits for it without a time limit. Await the result.
 
+        :param partitions: the partitions to read from. The default is all assigned ones.
         :raises ConsumerStoppedError: the consumer is stopped
         :raises BadRecordError: the record cannot be deserialized
         """
@@ -228,7 +245,18 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         await drive(steps)
 
     async def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
-        """Commits offsets and waits until that is done, like `Consumer.commit`."""
+        """Stores how far the group has read, and waits until that is done.
+
+        To commit one record, pass `{TopicPartition(record.topic, record.partition): record.offset + 1}`.
+
+        :param offsets: for each partition, the offset of the next record to read, as a number or an
+            `OffsetAndMetadata`. The default is the positions after all records that were returned.
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
+        :raises CommitFailedError: the consumer is no longer a member of the group's generation, or the group is
+            rebalancing; `poll` joins again
+        :raises KafkaTimeoutError: no coordinator responded in time; the offsets may or may not have been committed
+        :raises IllegalStateError: the consumer has no group_id
+        """
         group = self._group("commit")
         await group.offsets.begin(self._to_commit(group, offsets), timeout_ms)
         await self._drive(group.rebalance.completed_commits())
@@ -263,22 +291,28 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return _OptionalWait(self._membership.wait_until_left)
 
     def seek_to_beginning(self, *partitions: Partition) -> Awaitable[None]:
-        """Continues at the earliest offset of these partitions, by default of all assigned ones.
+        """Continues at the earliest offset of these partitions.
 
         Await the result to wait until the offsets have been looked up.
 
+        :param partitions: the partitions to move. The default is all assigned ones.
         :raises IllegalStateError: a partition is not assigned, or the consumer has not got its partitions yet
         """
         return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(EARLIEST, partitions)))
 
     def seek_to_end(self, *partitions: Partition) -> Awaitable[None]:
-        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`."""
+        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`.
+
+        :param partitions: the partitions to move. The default is all assigned ones.
+        """
         return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(LATEST, partitions)))
 
     async def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
-        """Continues at the committed offsets of these partitions, by default of all assigned ones, and returns them.
+        """Continues at the committed offsets of these partitions.
 
-        A partition without a committed offset keeps its position.
+        :param partitions: the partitions to move. The default is all assigned ones.
+        :return: the committed offset of each partition. One that has None keeps its position.
+        :raises IllegalStateError: the consumer has no group_id, or a partition is not assigned
         """
         # Partitions that the consumer gets later begin at their committed offsets anyway.
         chosen = self._chosen(partitions) if partitions else sorted(self.assignment())
@@ -332,6 +366,10 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         """Stops reading and leaves the group, like `Consumer.close`.
 
         Loops in other tasks end quietly, and the records they work on are not committed.
+
+        :param autocommit: pass False to skip the last automatic commit
+        :param timeout_ms: the time for committing and leaving, in milliseconds. By default, each has its own limit.
+        :raises KafkaError: a rebalance listener failed
         """
         await self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
 

@@ -107,10 +107,17 @@ class Consumer(ConsumerBase, Generic[V, K]):
             self._thread.run(core.connect())
 
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
-        """Returns records by partition, in order. If none have been fetched yet, it waits for up to `timeout_ms`.
+        """Returns the next records, and moves the consumer's positions past them.
 
+        :param timeout_ms: how long to wait if no records have been fetched yet, in milliseconds
+        :param max_records: the most records to return, from all partitions together. The default is `max_poll_records`.
+        :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
+        :raises BadRecordError: the next record cannot be deserialized
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
+        :raises WakeupError: `wakeup` was called
+        :raises IllegalStateError: the consumer has neither topics nor partitions to read
+        :raises ConsumerStoppedError: the consumer is closed
         """
         return self._take(timeout_ms, max_records)
 
@@ -147,7 +154,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param dead_letter_topic: gets the records that cannot be read or handled; without it, their error is raised
         :param attempts: how often the handler may fail for one record
-        :param retry_backoff_ms: the pause after the first failed attempt, which then doubles up to 30 seconds
+        :param retry_backoff_ms: the first pause between attempts, in milliseconds. It doubles up to 30 seconds.
         :param max_consecutive_failures: if this many records in a row use up their attempts, the last error is raised
         :raises ProducerFencedError: another producer has taken over the `transactional_id`
         :raises KafkaConfigurationError: names the argument that is not valid
@@ -233,10 +240,13 @@ class Consumer(ConsumerBase, Generic[V, K]):
                 error = failure
 
     def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
-        """Commits these offsets, or the positions after all records that were returned. Waits until it is done.
+        """Stores how far the group has read, and waits until that is done.
 
-            consumer.commit({TopicPartition("orders", 0): OffsetAndMetadata(record.offset + 1, "", None)})
+        To commit one record, pass `{TopicPartition(record.topic, record.partition): record.offset + 1}`.
 
+        :param offsets: for each partition, the offset of the next record to read, as a number or an
+            `OffsetAndMetadata`. The default is the positions after all records that were returned.
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
         :raises CommitFailedError: the consumer is no longer a member of the group's generation, or the group is
             rebalancing; `poll` joins again
         :raises KafkaTimeoutError: no coordinator responded in time; the offsets may or may not have been committed
@@ -252,10 +262,13 @@ class Consumer(ConsumerBase, Generic[V, K]):
         self._drive(group.rebalance.completed_commits())
 
     def commit_async(self, offsets: GivenOffsets | None = None, callback: CommitCallback | None = None) -> Future[None]:
-        """Starts to commit and returns at once.
+        """Starts to commit and returns at once. Commits are carried out in the order of the calls.
 
-        A later call of `poll`, `commit` or `close` calls `callback(offsets, error)` in its thread. `error` is None
-        after success. Commits are carried out in the order of the calls.
+        :param offsets: the offsets to commit, as for `commit`
+        :param callback: a later `poll`, `commit` or `close` calls `callback(offsets, error)` in its thread. `error` is
+            None after success.
+        :return: a future that ends with the commit, and has its error if it fails
+        :raises IllegalStateError: the consumer has no group_id
         """
         group = self._group("commit_async")
         given = self._to_commit(group, offsets)
@@ -279,7 +292,14 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def committed(
         self, partition: Partition, metadata: bool = False, timeout_ms: float | None = None
     ) -> int | OffsetAndMetadata | None:
-        """Returns the offset that the group has committed, or None. With `metadata=True`, an OffsetAndMetadata."""
+        """Returns the offset that the group has committed for a partition, or None if there is none.
+
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :param metadata: pass True to get an `OffsetAndMetadata` instead of a number
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
+        :raises KafkaTimeoutError: no coordinator responded in time
+        :raises IllegalStateError: the consumer has no group_id
+        """
         group = self._group("committed")
         committed = self._thread.run(group.committed(TopicPartition(*partition), timeout_ms))
         return committed if committed is None or metadata else committed.offset
@@ -312,24 +332,30 @@ class Consumer(ConsumerBase, Generic[V, K]):
         return self._read(core, partial(core.fetched.peek, self._caller), self._config.consumer_timeout_ms)
 
     def seek_to_beginning(self, *partitions: Partition) -> None:
-        """Continues at the earliest offset of these partitions, by default of all assigned ones.
+        """Continues at the earliest offset of these partitions.
 
         A consumer that has no partitions yet joins its group first.
 
+        :param partitions: the partitions to move. The default is all assigned ones.
         :raises IllegalStateError: a partition is not assigned, or the consumer could not join within 10 seconds
         """
         self._join()
         self._seek_to(EARLIEST, partitions)
 
     def seek_to_end(self, *partitions: Partition) -> None:
-        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`."""
+        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`.
+
+        :param partitions: the partitions to move. The default is all assigned ones.
+        """
         self._join()
         self._seek_to(LATEST, partitions)
 
     def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
-        """Continues at the committed offsets of these partitions, by default of all assigned ones, and returns them.
+        """Continues at the committed offsets of these partitions.
 
-        A partition without a committed offset keeps its position.
+        :param partitions: the partitions to move. The default is all assigned ones.
+        :return: the committed offset of each partition. One that has None keeps its position.
+        :raises IllegalStateError: the consumer has no group_id, or a partition is not assigned
         """
         group = self._group("seek_to_committed")
         self._join()
@@ -342,9 +368,12 @@ class Consumer(ConsumerBase, Generic[V, K]):
             self._read(core, lambda: core.has_assignment, JOIN_WAIT_MS)
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
-        """Returns the offset of the next record.
+        """Returns the offset of the next record that the consumer will read from a partition.
 
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
         :raises KafkaTimeoutError: it could not be determined in time
+        :raises IllegalStateError: the partition is not assigned to this consumer
         """
         return self._thread.run(self._of_core().position(partition, timeout_ms))
 
@@ -353,6 +382,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
     ) -> dict[TopicPartition, int]:
         """Returns the earliest offset of each partition.
 
+        :param partitions: the partitions to look up, which need not be assigned
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
         :raises KafkaTimeoutError: a leader could not be reached
         """
         return known(self._offsets({TopicPartition(*partition): EARLIEST for partition in partitions}, timeout_ms))
@@ -360,13 +391,24 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def end_offsets(
         self, partitions: Collection[Partition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
-        """Returns, for each partition, the offset after the last record that can be read."""
+        """Returns, for each partition, the offset after the last record that can be read.
+
+        :param partitions: the partitions to look up, which need not be assigned
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
+        :raises KafkaTimeoutError: a leader could not be reached
+        """
         return known(self._offsets({TopicPartition(*partition): LATEST for partition in partitions}, timeout_ms))
 
     def offsets_for_times(
         self, timestamps: Mapping[Partition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Returns the first record at or after each time, which is in ms since 1970, or None if there is none."""
+        """Finds the first record at or after a time. The consumer's positions do not change.
+
+        :param timestamps: a time for each partition, in milliseconds since 1970
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
+        :return: the offset and timestamp of that record for each partition, or None if there is no such record
+        :raises KafkaTimeoutError: a leader could not be reached
+        """
         return self._offsets(checked_times(timestamps), timeout_ms)
 
     def _offsets(
@@ -375,8 +417,9 @@ class Consumer(ConsumerBase, Generic[V, K]):
         return self._thread.run(self._of_core().offsets(timestamps, timeout_ms))
 
     def partitions_for_topic(self, topic: str) -> set[int] | None:
-        """Returns the partitions of a topic, or None if it does not exist.
+        """Returns the numbers of a topic's partitions, or None if it does not exist.
 
+        :param topic: the name of the topic
         :raises KafkaError: this client may not know of the topic
         """
         return self._thread.run(self._of_core().partitions_for_topic(topic))
@@ -404,8 +447,10 @@ class Consumer(ConsumerBase, Generic[V, K]):
         KeyboardInterrupt outside of the block that closes the consumer.
 
         A static member (with `group_instance_id`) does not leave its group. If it returns within `session_timeout_ms`,
-        it gets the same partitions. `timeout_ms` limits the time for committing and leaving.
+        it gets the same partitions.
 
+        :param autocommit: pass False to skip the last automatic commit
+        :param timeout_ms: the time for committing and leaving, in milliseconds. By default, each has its own limit.
         :raises KafkaError: a rebalance listener failed
         """
         self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)

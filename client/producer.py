@@ -92,15 +92,29 @@ class Producer(TransactionMethods, Generic[V, K]):
         delay: float | timedelta | None = None,
         at: datetime | None = None,
     ) -> DeliveryFuture:
-        """Sends a record. Blocks for up to `max_block_ms` if the topic is not known yet or the buffer is full.
+        """Adds a record to a batch, which is sent in the background.
 
-        With `delay` (seconds or a timedelta) or `at` (a datetime with a time zone), consumers get the record no sooner
-        than that, at most 366 days from now. It gets its partition, offset and timestamp then.
+        It does not wait until the record is written. It can block for up to `max_block_ms` if the topic is not known
+        yet or the buffer is full.
 
+        :param topic: the name of the topic
+        :param value: bytes, or what `value_type` or `value_serializer` accepts. In a compacted topic, a record without
+            a value deletes its key.
+        :param key: bytes, or what `key_type` or `key_serializer` accepts. By default, records with the same key go to
+            the same partition, and those without a key are spread over the partitions.
+        :param headers: a list of (name, value) tuples. A name is a string, and a value is bytes or None.
+        :param partition: the number of the partition, from 0. By default, the key or the `partitioner` chooses it.
+        :param timestamp_ms: the time of the record, in milliseconds since 1970. The default is now.
+        :param delay: how long consumers must not get the record, in seconds or as a timedelta, up to 366 days. The
+            record gets its partition, offset and timestamp after that time.
+        :param at: when the delay ends, as a datetime with a time zone. Give at most one of `partition`, `delay` and
+            `at`.
+        :return: a future. Its `get()` waits for the `RecordMetadata`, or raises the error of the delivery.
+        :raises KafkaTimeoutError: the topic was still unknown, or the buffer still full, after `max_block_ms`
+        :raises MessageSizeTooLargeError: the record is larger than `max_request_size` or `buffer_memory`
         :raises InvalidTopicError: there is a delay, but the topic is not set up for delays
-        :raises KafkaTimeoutError: it blocked for too long
-        :raises MessageSizeTooLargeError: the record is larger than `max_request_size`
-        :raises KafkaError: the key or value is not bytes, or the partition does not exist
+        :raises IllegalStateError: the producer is not running, or has a `transactional_id` but no open transaction
+        :raises KafkaError: an argument is not valid, or the brokers refuse the login or the topic
         """
         core = self._core
         key_bytes: Any = key
@@ -162,7 +176,10 @@ class Producer(TransactionMethods, Generic[V, K]):
     def flush(self, timeout: float | None = None) -> None:
         """Sends all records now, and waits until each is acknowledged or has failed and its callbacks have run.
 
-        :raises KafkaTimeoutError: this took more than `timeout` seconds; the remaining records are still being sent
+        It does not raise the error of a record that has failed. The record's future has that error.
+
+        :param timeout: the longest time to wait, in seconds. By default there is no limit.
+        :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         """
         self._started()
         self._thread.check()
@@ -185,8 +202,10 @@ class Producer(TransactionMethods, Generic[V, K]):
             raise KafkaTimeoutError(f"flush: some callbacks were still running after {timeout} s")
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:
-        """Returns the partitions of a topic.
+        """Returns the numbers of a topic's partitions.
 
+        :param topic: the name of the topic
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `max_block_ms`.
         :raises KafkaTimeoutError: the topic is unknown after `timeout_ms`
         """
         if not self._started().knows(topic):
@@ -204,8 +223,10 @@ class Producer(TransactionMethods, Generic[V, K]):
         return True
 
     def close(self, timeout: float | None = None) -> None:
-        """Flushes for up to `timeout` seconds and stops. Records that are not acknowledged by then fail. An open
-        transaction is aborted.
+        """Sends the remaining records and stops. An open transaction is aborted.
+
+        :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
+            default, it waits for the outcome of every record.
         """
         if not self._core.closed:
             self._thread.check()
@@ -277,7 +298,30 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         delay: float | timedelta | None = None,
         at: datetime | None = None,
     ) -> AsyncDeliveryFuture:
-        """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
+        """Adds a record to a batch, which is sent in the background.
+
+        It does not wait until the record is written. It can wait for up to `max_block_ms` if the topic is not known yet
+        or the buffer is full.
+
+        :param topic: the name of the topic
+        :param value: bytes, or what `value_type` or `value_serializer` accepts. In a compacted topic, a record without
+            a value deletes its key.
+        :param key: bytes, or what `key_type` or `key_serializer` accepts. By default, records with the same key go to
+            the same partition, and those without a key are spread over the partitions.
+        :param headers: a list of (name, value) tuples. A name is a string, and a value is bytes or None.
+        :param partition: the number of the partition, from 0. By default, the key or the `partitioner` chooses it.
+        :param timestamp_ms: the time of the record, in milliseconds since 1970. The default is now.
+        :param delay: how long consumers must not get the record, in seconds or as a timedelta, up to 366 days. The
+            record gets its partition, offset and timestamp after that time.
+        :param at: when the delay ends, as a datetime with a time zone. Give at most one of `partition`, `delay` and
+            `at`.
+        :return: a future. Awaiting it gives the `RecordMetadata`, or raises the error of the delivery.
+        :raises KafkaTimeoutError: the topic was still unknown, or the buffer still full, after `max_block_ms`
+        :raises MessageSizeTooLargeError: the record is larger than `max_request_size` or `buffer_memory`
+        :raises InvalidTopicError: there is a delay, but the topic is not set up for delays
+        :raises IllegalStateError: the producer is not running, or has a `transactional_id` but no open transaction
+        :raises KafkaError: an argument is not valid, or the brokers refuse the login or the topic
+        """
         core = self._started()
         if self._serializer.caches_schema_ids and not core.knows_cluster:
             await core.find_cluster(topic)
@@ -323,22 +367,40 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         delay: float | timedelta | None = None,
         at: datetime | None = None,
     ) -> RecordMetadata:
-        """Sends a record and waits until it is written."""
+        """Sends a record and waits until it is written. It has the same parameters as `AsyncProducer.send`.
+
+        :return: the partition, offset and timestamp that the record has got
+        :raises KafkaError: `send` has refused the record, or its delivery has failed
+        """
         return await (await self.send(topic, value, key, headers, partition, timestamp_ms, delay, at))
 
     async def flush(self, timeout: float | None = None) -> None:
-        """Sends all records now and waits for their outcomes, like `Producer.flush`."""
+        """Sends all records now, and waits until each is acknowledged or has failed.
+
+        It does not raise the error of a record that has failed. The record's future has that error.
+
+        :param timeout: the longest time to wait, in seconds. By default there is no limit.
+        :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
+        """
         await flush_core(self._started(), timeout)
 
     async def partitions_for(self, topic: str) -> set[int]:
-        """Returns the partitions of a topic, like `Producer.partitions_for`."""
+        """Returns the numbers of a topic's partitions.
+
+        :param topic: the name of the topic
+        :raises KafkaTimeoutError: the topic is unknown after `max_block_ms`
+        """
         core = self._started()
         if not core.knows(topic):
             await core.wait_for_topic(topic, self._config.max_block_ms)
         return core.partitions_for(topic) or set()
 
     async def close(self, timeout: float | None = None) -> None:
-        """Flushes for up to `timeout` seconds and stops, like `Producer.close`."""
+        """Sends the remaining records and stops. An open transaction is aborted.
+
+        :param timeout: the longest time to wait, in seconds. Records that are not acknowledged by then fail. By
+            default, it waits for the outcome of every record.
+        """
         if self._core is not None and not self._core.closed:
             await close_core(self._core, timeout)
 

@@ -119,6 +119,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
     def subscribe(self, topics: Iterable[str]) -> None:
         """Takes jobs only from these topics from now on. The group misses no record that is written after it returns.
 
+        :param topics: the names of one or more topics
         :raises KafkaTimeoutError: it could not join within `default_api_timeout_ms`
         :raises KafkaError: the brokers refuse it, for example because a consumer group has this name
         """
@@ -127,11 +128,13 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self._topics = names
 
     def poll(self, timeout_ms: float = 0) -> Job[V, K] | None:
-        """Returns the next job, or None if there is none within `timeout_ms`.
+        """Takes the next job. Work on it in `with job:`, or accept, release or reject it yourself.
 
         A job that cannot be deserialized counts as one that failed in `with job:`. It is released, and the next call
         continues with the next job.
 
+        :param timeout_ms: how long to wait for a job, in milliseconds
+        :return: the job, or None if none came in time or `stop_taking` was called
         :raises BadRecordError: the job cannot be deserialized, and `suppress` names neither this error nor its cause
         :raises SchemaRegistryUnavailableError: the schema registry does not answer; the job loses no attempt
         :raises IllegalStateError: this thread has a job without an outcome, and `concurrency` is not set
@@ -193,10 +196,12 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self._runtime.raise_failure()
 
     def close(self, timeout_ms: float | None = None) -> None:
-        """Waits until all outcomes are stored, by default for up to `request_timeout_ms`, and leaves the group.
+        """Waits until all outcomes are stored, and leaves the group.
 
         Jobs that are still in progress are released. Those that were not begun go to other members, and lose no
         attempt.
+
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `request_timeout_ms`.
         """
         self._runtime.thread.run(self._runtime.close(self._close_timeout_ms(timeout_ms)))
 
@@ -250,13 +255,22 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
             await self.subscribe(self._first_topics)
 
     async def subscribe(self, topics: Iterable[str]) -> None:
-        """Takes jobs only from these topics from now on, like `ShareConsumer.subscribe`."""
+        """Takes jobs only from these topics from now on. The group misses no record that is written after it returns.
+
+        :param topics: the names of one or more topics
+        :raises KafkaTimeoutError: it could not join within `default_api_timeout_ms`
+        :raises KafkaError: the brokers refuse it, for example because a consumer group has this name
+        """
         names = _topic_names(topics)
         await self._in_background(self._runtime.subscribe(names))
         self._topics = names
 
     async def poll(self, timeout_ms: float = 0) -> Job[V, K] | None:
-        """Returns the next job or None, like `ShareConsumer.poll`. Cancelling it loses no job."""
+        """Takes the next job as `ShareConsumer.poll` does, and raises the same errors. Cancelling it loses no job.
+
+        :param timeout_ms: how long to wait for a job, in milliseconds
+        :return: the job, or None if none came in time or `stop_taking` was called
+        """
         self._check_open()
         return await self._poll(timeout_ms)
 
@@ -314,6 +328,8 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         """Waits until all outcomes are stored and leaves the group, like `ShareConsumer.close`.
 
         If it is cancelled, the outcomes are still sent.
+
+        :param timeout_ms: the longest time to wait, in milliseconds. The default is `request_timeout_ms`.
         """
         await shielded(self._in_background(self._runtime.close(self._close_timeout_ms(timeout_ms))))
 

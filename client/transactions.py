@@ -421,6 +421,8 @@ class TransactionMethods:
                     producer.send("orders", b"tea")
                     producer.send("orders", b"milk")
 
+        :param consumer: the consumer whose records the block processes, if any. It needs a `group_id`.
+        :return: a context manager. After the block, its `committed` says whether the transaction was committed.
         :raises TransactionAbortedError: the transaction was aborted, and the block can be repeated
         :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         :raises KafkaTimeoutError: the brokers do not answer
@@ -444,17 +446,24 @@ class TransactionMethods:
         *,
         group_id: str | None = None,
     ) -> None:
-        """Commits the offsets of a consumer, if the transaction is committed. `group_metadata` is that of
-        `consumer.group_metadata()`. If the transaction is aborted, this consumer goes back to its last commit.
+        """Adds a consumer's offsets to the open transaction, so that they are committed together with its records.
 
-        As in aiokafka, you can pass only a `group_id` instead. The brokers then cannot refuse the offsets of a consumer
-        that has lost its partitions, and you must move the consumer back yourself after an abort.
+        :param offsets: for each partition, the offset of the next record to read, as a number or an `OffsetAndMetadata`
+        :param group_metadata: the result of `consumer.group_metadata()`. If the transaction is aborted, that consumer
+            goes back to its last commit.
+        :param group_id: the name of the group, in place of `group_metadata`, as in aiokafka. The brokers then cannot
+            refuse the offsets of a consumer that has lost its partitions, and you must move the consumer back yourself
+            after an abort.
+        :raises TransactionAbortableError: the transaction has failed, for example after a rebalance; abort it
         """
         self._thread.run(self._transactions.send_offsets(offsets, _one_group(group_metadata, group_id)))
 
     def commit_transaction(self) -> None:
-        """Commits the transaction when all its records are written. After a KafkaTimeoutError, it may or may not be
-        committed; another call tells.
+        """Waits until all records of the transaction are written, and commits it.
+
+        :raises KafkaTimeoutError: it may or may not be committed after `max_block_ms`; call this again to find out
+        :raises TransactionAbortableError: it has failed; call `abort_transaction`, and send its records again
+        :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         """
         self._thread.run(self._transactions.commit())
 

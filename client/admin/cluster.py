@@ -121,6 +121,10 @@ class AsyncAdmin(
 
         An error is that of the first topic that failed. The other topics may have been created.
 
+        :param new_topics: a `NewTopic` for each topic, with its name, partitions, replicas and settings
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :param validate_only: pass True to check the request without changing anything
+        :return: the id, number of partitions and replication factor of each topic
         :raises TopicAlreadyExistsError: a topic has this name already
         :raises InvalidTopicError: the name is not allowed
         :raises InvalidReplicationFactorError: the cluster has too few brokers, or the number is invalid
@@ -136,7 +140,9 @@ class AsyncAdmin(
     async def delete_topics(self, topics: Iterable[str], timeout_ms: int | None = None) -> None:
         """Deletes topics and all their records.
 
-        :raises UnknownTopicOrPartitionError: a topic does not exist
+        :param topics: the names of the topics
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :raises UnknownTopicOrPartitionError: a topic does not exist; the others may have been deleted
         """
         command = cmd.DeleteTopicsCommand(topics=[cmd.TopicReference(name=name) for name in topics])
         response = await self._call("DeleteTopics", pb.DeleteTopicsRequest(command=command), timeout_ms)
@@ -150,7 +156,12 @@ class AsyncAdmin(
     ) -> None:
         """Adds partitions to topics. New records may then go to other partitions than before, even with the same key.
 
+        :param topic_partitions: the new total number of partitions for each topic's name, or a `NewPartitions`, which
+            can also choose their brokers
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :param validate_only: pass True to check the request without changing anything
         :raises InvalidPartitionsError: the new number of partitions is not valid
+        :raises UnknownTopicOrPartitionError: a topic does not exist
         """
         command = cmd.CreatePartitionsCommand(validate_only=validate_only)
         for name, wanted in topic_partitions.items():
@@ -172,10 +183,11 @@ class AsyncAdmin(
     async def describe_topics(
         self, topics: Iterable[str] | None = None, *, broker_id: int | None = None
     ) -> list[TopicInfo]:
-        """Returns topics and their partitions, by default all. With `broker_id`, as this broker sees them: one that is
-        cut off has old information.
+        """Returns topics, sorted by name, with the leader and the replicas of each partition.
 
-        :raises UnknownTopicOrPartitionError: one does not exist
+        :param topics: the names of the topics. The default is all topics.
+        :param broker_id: the broker to ask, by default any. One that is cut off has old information.
+        :raises UnknownTopicOrPartitionError: a topic does not exist
         """
         names = None if topics is None else list(topics)
         response = await self._metadata(names, broker_id)
@@ -193,7 +205,6 @@ class AsyncAdmin(
 
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:
         """Returns all brokers, including fenced ones, the metadata quorum, and the problems that nodes have reported.
-        With `broker_id`, as this broker sees them.
 
         Example:
 
@@ -202,6 +213,8 @@ class AsyncAdmin(
             with Admin() as admin:
                 for broker in admin.describe_cluster().brokers:
                     print(broker)
+
+        :param broker_id: the broker to ask, by default any. One that is cut off has old information.
         """
         response = await self._call("DescribeCluster", pb.DescribeClusterRequest(), None, broker_id)
         quorum = quorum_info(response.quorum) if response.HasField("quorum") else None
@@ -224,6 +237,8 @@ class AsyncAdmin(
     ) -> dict[ConfigResource, list[ConfigEntry]]:
         """Returns the settings and where each value comes from. Passwords and keys have no value.
 
+        :param config_resources: the topics, brokers or groups. If one has `configs`, only those keys are described.
+        :return: a list of settings for each of these resources
         :raises KafkaError: the topic or broker does not exist
         """
         wanted = list(config_resources)
@@ -276,8 +291,7 @@ class AsyncAdmin(
         timeout_ms: int | None = None,
         validate_only: bool = False,
     ) -> None:
-        """Changes the given settings and leaves all others as they are (KIP-339). A value of None resets a setting to
-        its default.
+        """Changes the given settings and leaves all others as they are (KIP-339).
 
         Example:
 
@@ -288,6 +302,10 @@ class AsyncAdmin(
                 admin.alter_configs([one_day])
                 print(admin.describe_configs([one_day]))
 
+        :param config_resources: the topics, brokers or groups, each with its new values in `configs`. A value of None
+            resets a setting to its default.
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :param validate_only: pass True to check the request without changing anything
         :raises InvalidConfigurationError: a setting is unknown, or its value is not valid
         :raises InvalidRequestError: a broker's setting cannot change while it runs, or not to this value
         """

@@ -62,12 +62,13 @@ class AsyncGroupAdmin:
     async def list_consumer_groups(
         self, states: Collection[str] = (), types: Collection[str] = (), *, complete: bool = False
     ) -> list[GroupListing]:
-        """Returns all groups, or those in some states ("Stable", "Empty", ...) or of some types ("classic",
-        "consumer", "share", "streams").
+        """Returns the name, state and type of each group, sorted by name.
 
-        As in Kafka, groups are left out while they have no coordinator. With `complete`, it waits until all have one.
-
-        :raises KafkaTimeoutError: some had none in time
+        :param states: list only groups in these states, such as "Stable" or "Empty". The default is all.
+        :param types: list only these types: "classic", "consumer", "share" or "streams". The default is all.
+        :param complete: pass True to wait until every group has a coordinator. Otherwise, as in Kafka, groups are left
+            out while they have none.
+        :raises KafkaTimeoutError: the list could not be completed within `request_timeout_ms`
         """
         request = pb.ListGroupsRequest(states=list(states), types=list(types))
         responses: dict[int, pb.ListGroupsResponse] = await ask_every_broker(
@@ -85,8 +86,9 @@ class AsyncGroupAdmin:
         )
 
     async def describe_consumer_groups(self, group_ids: Iterable[str]) -> dict[str, GroupDescription]:
-        """Returns groups and their members.
+        """Returns the state and the members of each group, by its name.
 
+        :param group_ids: the names of the groups
         :raises GroupIdNotFoundError: a group does not exist
         """
         limit = asyncio.Semaphore(_AT_ONCE_MAX)
@@ -101,7 +103,7 @@ class AsyncGroupAdmin:
     async def list_consumer_group_offsets(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Returns the committed offsets of a group, for some partitions or all. Partitions without one are left out.
+        """Returns the committed offsets of a group. Partitions without one are left out.
 
         Example:
 
@@ -111,6 +113,9 @@ class AsyncGroupAdmin:
                 offsets = admin.list_consumer_group_offsets("billing")
                 for partition, committed in offsets.items():
                     print(partition, committed.offset)
+
+        :param group_id: the name of the group
+        :param partitions: the partitions to look up. The default is all.
         """
         request = pb.OffsetFetchRequest(
             group_id=group_id, partitions=_references(partitions or ()), all_partitions=partitions is None
@@ -124,6 +129,8 @@ class AsyncGroupAdmin:
     async def alter_consumer_group_offsets(self, group_id: str, offsets: GivenOffsets) -> None:
         """Changes the committed offsets of a group, which must have no members and need not exist yet.
 
+        :param group_id: the name of the group
+        :param offsets: for each partition, the offset of the next record to read, as a number or an `OffsetAndMetadata`
         :raises NonEmptyGroupError: it has members; they would not notice the change and would overwrite it
         """
         request = pb.OffsetCommitRequest(
@@ -143,6 +150,7 @@ class AsyncGroupAdmin:
     async def delete_consumer_groups(self, group_ids: Iterable[str]) -> None:
         """Deletes groups, with their committed offsets and their settings.
 
+        :param group_ids: the names of the groups
         :raises NonEmptyGroupError: a group has members; those before it are deleted
         :raises GroupIdNotFoundError: a group does not exist; those before it are deleted
         """
@@ -160,6 +168,8 @@ class AsyncGroupAdmin:
     async def delete_consumer_group_offsets(self, group_id: str, partitions: Collection[Partition]) -> None:
         """Deletes the committed offsets of a group for these partitions (KIP-496).
 
+        :param group_id: the name of the group
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
         :raises GroupSubscribedToTopicError: members read the topic
         :raises GroupIdNotFoundError: the group does not exist
         """

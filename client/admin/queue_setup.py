@@ -98,6 +98,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
                 for partition, progress in admin.list_share_group_offsets("printers").items():
                     print(partition, progress.lag)
 
+        :param name: the name of the queue, which its workers pass as `group_id`
         :param topics: the topics with the jobs. Default: those that the queue has already, or else `name`
         :param partitions: for topics that are created. Default: the cluster's
         :param attempts: the most deliveries of a job, 1 to 100. Default: 20

@@ -75,9 +75,13 @@ class AsyncRecordAdmin:
     async def delete_records(
         self, records_to_delete: Mapping[Partition, int], timeout_ms: int | None = None
     ) -> dict[TopicPartition, int]:
-        """Deletes the records before these offsets; -1 means all. Returns the new first offset of each partition,
-        when all live replicas have followed. After an error, other partitions may have lost their records.
+        """Deletes the oldest records of partitions, and waits until all live replicas have followed.
 
+        After an error for one partition, the records of the others may have been deleted.
+
+        :param records_to_delete: the first offset to keep in each partition, or -1 to delete all its records
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :return: the new first offset of each partition
         :raises OffsetOutOfRangeError: an offset is after the end of its partition
         :raises PolicyViolationError: the topic's `cleanup.policy` is only `compact`
         :raises KafkaTimeoutError: a partition has no leader or does not exist, or a follower is slow

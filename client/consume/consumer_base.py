@@ -64,6 +64,7 @@ class ConsumerBase:
     def assign(self, partitions: Iterable[Partition]) -> None:
         """Reads only these partitions from now on. Those that it reads already keep their positions.
 
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
         :raises IllegalStateError: the consumer gets its partitions from a group
         """
         if self._config.group_id is not None and self._subscription.is_automatic:
@@ -85,13 +86,14 @@ class ConsumerBase:
         pattern: str | None = None,
         listener: ConsumerRebalanceListener | None = None,
     ) -> None:
-        """Reads only these topics from now on, or those whose names match the regular expression from their start.
+        """Reads only these topics from now on. In a group, the next calls of `poll` assign the partitions.
 
-        In a group, the next calls of `poll` assign the partitions. The listener is told which ones are assigned and
-        revoked.
-
+        :param topics: the names of the topics
+        :param pattern: a regular expression, in place of `topics`. It must match at the start of a topic's name.
+        :param listener: is told which partitions the group assigns to this consumer, and which it revokes
         :raises IllegalStateError: the consumer has partitions from assign()
         :raises IllegalArgumentError: a topic or the pattern is not valid
+        :raises ArgumentTypeError: both `topics` and `pattern` are given, or neither
         """
         if self._config.group_id is not None and self._subscription.is_manual:
             raise IllegalStateError("subscribe: the consumer has partitions from assign(); call unsubscribe() first")
@@ -131,12 +133,15 @@ class ConsumerBase:
         core.wake()
 
     def seek(self, partition: Partition, offset: int, leader_epoch: int | None = None) -> None:
-        """Continues at `offset`.
+        """Moves the consumer's position in a partition.
 
-        `leader_epoch` is that of the record before it. With it, the consumer notices if the log has lost that record,
-        as after an unclean election (KIP-320), and goes back or raises an error, as `auto_offset_reset` says.
-
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :param offset: the offset of the next record to read
+        :param leader_epoch: that of the record before `offset`. With it, the consumer notices if the log has lost that
+            record, as after an unclean election (KIP-320). It then goes back or raises an error, as `auto_offset_reset`
+            says.
         :raises IllegalStateError: the partition is not assigned
+        :raises IllegalArgumentError: the offset or the epoch is negative, too large or not a whole number
         """
         if leader_epoch is not None and (not isinstance(leader_epoch, int) or not 0 <= leader_epoch < 2**31):
             raise IllegalArgumentError(
@@ -168,11 +173,19 @@ class ConsumerBase:
         return list(core.positions)
 
     def pause(self, *partitions: Partition) -> None:
-        """Stops returning records of these partitions until `resume` is called."""
+        """Stops returning records of these partitions until `resume` is called.
+
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
+        :raises IllegalStateError: a partition is not assigned to this consumer
+        """
         self._of_core().set_paused(partitions, True)
 
     def resume(self, *partitions: Partition) -> None:
-        """Lets polls return records of these partitions again."""
+        """Lets polls return records of these partitions again.
+
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
+        :raises IllegalStateError: a partition is not assigned to this consumer
+        """
         self._of_core().set_paused(partitions, False)
 
     def paused(self) -> set[TopicPartition]:

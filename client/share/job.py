@@ -96,13 +96,13 @@ class Job(Generic[V_co, K_co]):
         return self._settle(pb.ACCEPT, "")
 
     def release(self, reason: str = "", *, delay: float | timedelta | None = None) -> Receipt:
-        """Releases the job, so that it is tried again.
+        """Releases the job, so that it is tried again. After its last attempt it becomes a dead letter.
 
-        After its last attempt it becomes a dead letter, with this reason.
-
-        With `delay`, in seconds or as a `timedelta`, it comes back after that time, and this delivery does not count as
-        an attempt. The receipt raises `InvalidTopicError` if the topic is not set up for delays.
-
+        :param reason: why it has failed. Its dead letter has the reason of the last attempt.
+        :param delay: when it comes back, in seconds from now or as a timedelta. This delivery then does not count as an
+            attempt. The receipt raises `InvalidTopicError` if the topic is not set up for delays.
+        :return: a receipt, with which you can wait until the outcome is stored
+        :raises IllegalStateError: the job has another outcome already
         :raises KafkaError: the delay is negative, or longer than 366 days
         """
         if delay is not None and self._outcome is None:
@@ -110,9 +110,11 @@ class Job(Generic[V_co, K_co]):
         return self._settle(pb.RELEASE, str(reason))
 
     def reject(self, reason: str = "") -> Receipt:
-        """Rejects a job that cannot be done.
+        """Rejects a job that cannot be done. It becomes a dead letter, if the group has a topic for them.
 
-        It becomes a dead letter with this reason, if the group has a topic for them.
+        :param reason: why it cannot be done, which is stored with the dead letter
+        :return: a receipt, with which you can wait until the outcome is stored
+        :raises IllegalStateError: the job has another outcome already
         """
         return self._settle(pb.REJECT, str(reason))
 
