@@ -5,6 +5,7 @@ copy.
 from __future__ import annotations
 
 import ast
+import tomllib
 from pathlib import Path
 from typing import Final
 
@@ -13,8 +14,14 @@ PACKAGES: Final = tuple(sorted(path.parent.name for path in ROOT.glob("*/__init_
 """The folders of the product."""
 
 
+def compiled_modules() -> list[str]:
+    """Returns the modules of the compiled build, such as "proto/value"."""
+    text = (ROOT / "deploy/release/compiled_modules.toml").read_text(encoding="utf-8")
+    return list(tomllib.loads(text)["modules"])
+
+
 def setup_constant(name: str) -> tuple[str, ...]:
-    """Returns a tuple that setup.py defines. Importing that file would start a build."""
+    """Returns a tuple that setup.py defines. Importing that file would need the build requirements."""
     statements = ast.parse((ROOT / "setup.py").read_text(encoding="utf-8")).body
     [value] = [
         each.value for each in statements if isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == name

@@ -9,15 +9,15 @@ from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 import pytest
-from harness.repository import ROOT, setup_constant
+from harness.repository import ROOT, compiled_modules
 from klamm.proto.build_info import PROBED_MODULE
 
 PROGRAM = "from klamm.proto.build_info import BUILD, VERSION_LINE; print(BUILD, VERSION_LINE)"
 
 
 def test_the_probed_module_is_compiled_and_the_probe_is_not() -> None:
-    assert f"proto/{PROBED_MODULE}" in setup_constant("MODULES")
-    assert "proto/build_info" not in setup_constant("MODULES")
+    assert f"proto/{PROBED_MODULE}" in compiled_modules()
+    assert "proto/build_info" not in compiled_modules()
 
 
 @pytest.mark.job("slow")
