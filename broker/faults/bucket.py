@@ -137,7 +137,7 @@ class BucketCommands:
 
     def upload(self, partition: Partition, end: int) -> str | None:
         """Makes a leader upload its records below `end` now. Returns None if that is done, and otherwise why not."""
-        if partition.remote.is_tiered and partition.remote.end_offset >= end:
+        if partition.bucket.record.is_tiered and partition.bucket.record.end_offset >= end:
             return None
         if (uploader := self._tiering.uploaders.get(partition)) is not None:
             uploader.is_flush_wanted = True
@@ -146,11 +146,11 @@ class BucketCommands:
 
     def ages(self, partition: Partition) -> list[SegmentAge] | None:
         """Returns a leader's objects, and then the rest of its log. None means that they will be known soon."""
-        if (uploader := self._tiering.uploaders.get(partition)) is None or partition.history is None:
+        if (uploader := self._tiering.uploaders.get(partition)) is None or partition.bucket.history is None:
             self._tiering.tick()
             return None
         try:
-            return ages_of(partition.history.object_list().objects) + uploader.rest_on_disk()
+            return ages_of(partition.bucket.history.object_list().objects) + uploader.rest_on_disk()
         except Downloading:
             return None
         except BucketError:

@@ -307,10 +307,10 @@ def _records(
 ) -> tuple[Buffer, Sequence[AbortedTransaction] | None]:
     """Reads from the disk or the bucket. Under read_committed, it also returns the aborted transactions."""
     log = partition.log
-    if offset < log.log_start_offset or (log.damage.any and partition.must_read_from_bucket(offset)):
-        if partition.history is None:
+    if offset < log.log_start_offset or (log.damage.any and partition.bucket.must_serve(offset)):
+        if partition.bucket.history is None:
             raise BucketError(NO_BUCKET)
-        old, aborted = partition.history.read(
+        old, aborted = partition.bucket.history.read(
             offset,
             requester,
             max_bytes=max_bytes,

@@ -122,8 +122,8 @@ def _list_offset(
     if timestamp == EARLIEST_LOCAL_TIMESTAMP:
         return _outcome(partition, None, max(partition.start_offset, partition.log.log_start_offset))
     if timestamp == LATEST_TIERED_TIMESTAMP:
-        has_objects = partition.tiered_start is not None and partition.remote.newest
-        return _outcome(partition, None, Offset(partition.remote.end_offset - 1)) if has_objects else _NOTHING
+        has_objects = partition.bucket.tiered_start is not None and partition.bucket.record.newest
+        return _outcome(partition, None, Offset(partition.bucket.record.end_offset - 1)) if has_objects else _NOTHING
     if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
         pending = max(partition.start_offset, partition.log.uploaded_below)
         is_empty = partition.start_offset == partition.high_watermark
@@ -156,7 +156,7 @@ def _list_offset(
 def _search(partition: Partition, timestamp: int, batches: BatchSearch, requester: Requester) -> tuple[int, int] | None:
     """Returns the timestamp and the offset of a record in the bucket or on the disk."""
     log = partition.log
-    history = partition.history
+    history = partition.bucket.history
     old = None
     if partition.start_offset < log.log_start_offset:
         if history is None:
@@ -185,8 +185,8 @@ def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
 
 def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> ListOffsetOutcome:
     epoch = partition.log.epoch_cache.epoch_for_offset(offset)
-    if epoch is None and partition.history is not None:
-        epoch = partition.history.epoch_for_offset(offset)
+    if epoch is None and partition.bucket.history is not None:
+        epoch = partition.bucket.history.epoch_for_offset(offset)
     return ListOffsetOutcome(ErrorCode.NONE, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
 
 

@@ -243,7 +243,7 @@ class Partitions:
                 self._unbegun[partition] = None
             # If all disks are full, the leadership rests. Otherwise it would go round among them.
             if not self._has_successor(partition.leader):
-                partition.lacks_space = False
+                partition.stop_offering_role()
                 return
         self._failure_sender.want(partition)
 
@@ -253,12 +253,7 @@ class Partitions:
         return not others <= self._full_brokers()
 
     def fetch_again(self, partition: Partition) -> None:
-        if (
-            partition.closed is None
-            and partition.leader is None
-            and partition.may_fetch
-            and partition not in self._flushes
-        ):
+        if partition.may_fetch and partition not in self._flushes:
             self._fetch(partition)
 
     def flush_first(self, partition: Partition) -> None:
@@ -284,7 +279,7 @@ class Partitions:
                 await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
         finally:
             del self._flushes[partition]
-        if partition.closed is None and partition.leader is None and partition.may_fetch and not partition.log.closed:
+        if partition.may_fetch and not partition.log.closed:
             self._fetch(partition)
             if renewed != self._fetchers_renewed:  # the leader's fetcher may have ended, without partitions
                 async with self._changes:
@@ -391,7 +386,7 @@ class Partitions:
         if any(gauge.has_waiting for gauge in gauges) and now_ms >= self._ask_log_starts_ms:
             self._ask_log_starts_ms = now_ms + LOOK_AGAIN_MS
             for partition in self.by_key.values():
-                if partition.waits_for_space:
+                if partition.epoch_state.waits_for_space:
                     self.fetch_again(partition)
 
     def _begin_leaderships(self, now_ms: int) -> None:
@@ -416,9 +411,8 @@ class Partitions:
     def _copy_again(self, disk: DiskGauge) -> None:
         """Makes followers that waited for space on this disk fetch again. Those that still have none find that out."""
         for partition in self.by_key.values():
-            if partition.waits_for_space and partition.log.disk is disk:
-                partition.waits_for_space = False
-                self.fetch_again(partition)
+            if partition.epoch_state.waits_for_space and partition.log.disk is disk:
+                partition.stop_waiting_for_space()
 
     async def _try_roleless(self, now_ms: int) -> None:
         async with self._changes:
@@ -451,8 +445,8 @@ class Partitions:
                 self.traffic.deleted(topic.name)
             if new.remote_logs is not old.remote_logs:  # first, and at once: settings and roles depend on them
                 for partition in self.by_key.values():
-                    if (record := new.remote_log(partition.topic_id_partition)) is not partition.remote:
-                        partition.take_remote(record)
+                    if (record := new.remote_log(partition.topic_id_partition)) is not partition.bucket.record:
+                        partition.bucket.update(record)
             await self._one_by_one(self._reconfigure, delta.configs_changed)
             if new.configs is not old.configs:
                 self._take_quotas(new)
@@ -652,7 +646,7 @@ class Partitions:
             config=config,
             traffic=self.traffic.of(local.topic.name),
         )
-        partition.take_remote(self._image.remote_log(topic_id_partition))
+        partition.bucket.update(self._image.remote_log(topic_id_partition))
         self.on_created(partition)
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition

@@ -117,7 +117,7 @@ async def _begin(
     offset = partition.high_watermark if wanted == TO_HIGH_WATERMARK else Offset(wanted)
     if not 0 <= offset <= partition.high_watermark:
         return ErrorCode.OFFSET_OUT_OF_RANGE
-    if partition.config.tiered or (partition.history is not None and partition.history.may_be_tiered):
+    if partition.config.tiered or (partition.bucket.history is not None and partition.bucket.history.may_be_tiered):
         if error_code := await commit_start(partition, offset) if commit_start else ErrorCode.KAFKA_STORAGE_ERROR:
             return error_code
         if partition.leader is not leader:

@@ -467,7 +467,7 @@ class BrokerService(
         if partition is None or not partition.config.tiered:
             return None
         start = partition.start_offset
-        record = partition.remote
+        record = partition.bucket.record
         return broker_pb2.PartitionTiers(
             start_offset=start, uploaded_end_offset=max(start, record.end_offset), bucket_bytes=record.size_bytes
         )

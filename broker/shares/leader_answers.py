@@ -80,11 +80,11 @@ class LeaderAnswers:
         if retention_ms is None:
             return False
         since_ms = self._manager.context.clock.wall_ms() - retention_ms // 2
-        if replica.history is not None and replica.start_offset < log.log_start_offset:
+        if replica.bucket.history is not None and replica.start_offset < log.log_start_offset:
             # A search by time would download a block each time, and wait for the bucket.
             if offset >= log.log_start_offset:
                 return 0 <= log.segments.containing(offset).largest[0] < since_ms
-            listed = replica.history.known_list
+            listed = replica.bucket.history.known_list
             block = None if listed is None else next(listed.blocks_from(offset), None)
             return block is not None and 0 <= block.max_timestamp < since_ms
         newer = await self._replicas.list_offset(named, max(since_ms, 0), None)

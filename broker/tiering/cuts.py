@@ -205,7 +205,8 @@ class Cuts:
             before = task.before
             partition = self._partition_of(cut, (before.topic_id, before.partition))
             end_offset = cut.ends[partition.key]
-            is_continued = not before.end_offset or partition.continues(before.end_offset, before.last_leader_epoch)
+            last_end = before.end_offset
+            is_continued = not last_end or partition.bucket.log_continues(last_end, before.last_leader_epoch)
             if partition.topic == OFFSETS_TOPIC:
                 await _note_queues(response, partition, before.end_offset if is_continued else 0, end_offset)
             elif is_continued:
@@ -368,13 +369,13 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 
     def goes_on_at(offset: int, leader_epoch: int) -> bool:
         """Returns False if the log has other records below `offset` by now, or has dropped tombstones after it."""
-        return log.state.removed_below <= offset <= end_offset and partition.continues(offset, leader_epoch)
+        return log.state.removed_below <= offset <= end_offset and partition.bucket.log_continues(offset, leader_epoch)
 
     last_epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
     entry.last_leader_epoch = -1 if last_epoch is None else last_epoch
     has_objects = task.objects_epoch >= 0 and goes_on_at(task.objects_end, task.objects_epoch)
     if task.is_tiered:
-        if end_offset < task.objects_end or not partition.continues_bucket:
+        if end_offset < task.objects_end or not partition.bucket.is_continued:
             raise RoundError(f"{partition} does not continue its objects")
         entry.start_offset = task.objects_start
         offset = task.objects_end

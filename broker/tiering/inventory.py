@@ -126,7 +126,7 @@ class Inventory:
     async def scrub(self, random: Random) -> None:
         """Reads a random block, and those that were damaged: somebody may have put their objects back."""
         for partition in tuple(self._partitions.by_key.values()):
-            history = partition.history
+            history = partition.bucket.history
             while history is not None and history.damaged:
                 if not await self._read(history, random.choice(list(history.damaged))):
                     break

@@ -55,7 +55,7 @@ def bucket_families(tiering: Tiering) -> Iterator[Family]:
         if partition.leader is uploader.leader and not partition.log.closed:
             is_copied = not partition.config.remote_log_copy_disable
             lags[partition.topic] += uploader.backlog_bytes if is_copied else 0
-            sizes[partition.topic] += partition.remote.size_bytes
+            sizes[partition.topic] += partition.bucket.record.size_bytes
     yield _by_topic("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags)
     yield _by_topic("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes)
     yield gauge(

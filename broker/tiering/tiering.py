@@ -129,17 +129,19 @@ class Tiering:
         return self._partitions.image.recovery
 
     def _give_history(self, partition: Partition) -> None:
-        partition.history = History(
-            lambda: partition.remote,
+        history = History(
+            lambda: partition.bucket.record,
             self.bucket,
             self.downloads,
             self.clock,
             partition.wake_fetches,
             lambda: self.recovery.offset,
         )
+        partition.bucket.attach(history)
 
     def _histories(self) -> list[History]:
-        return [partition.history for partition in self._partitions.by_key.values() if partition.history is not None]
+        histories = (partition.bucket.history for partition in self._partitions.by_key.values())
+        return [history for history in histories if history is not None]
 
     async def start(self) -> None:
         """Starts the work. It waits briefly for the bucket's answer, so that a replaced cluster takes no write."""
@@ -188,10 +190,10 @@ class Tiering:
             if partition.leader is not uploader.leader:
                 del self.uploaders[partition]
         for partition in self._partitions.by_key.values():
-            assert partition.history is not None
-            self._report_damage(partition, partition.history)
+            assert partition.bucket.history is not None
+            self._report_damage(partition, partition.bucket.history)
             if partition.leader is not None:
-                self._lead(partition, partition.leader, partition.history, is_review)
+                self._lead(partition, partition.leader, partition.bucket.history, is_review)
         self._watch_objects()
         self._report_backlog(now_ms)
         self._report_pins()
@@ -225,7 +227,7 @@ class Tiering:
         """Starts the work that is due for a partition that this broker leads."""
         if partition not in self.uploaders:
             self.uploaders[partition] = Uploader(self, partition, leader, history)
-            if partition.remote.newest:
+            if partition.bucket.record.newest:
                 self._inventory.hurry()
         uploader = self.uploaders[partition]
         if is_review:
@@ -238,7 +240,8 @@ class Tiering:
         # Records that no replica has intact are read from the bucket, so the log starts after them.
         # It must not drop records that the bucket has lost, though.
         log = partition.log
-        start = min([partition.intact_only_in_bucket_below, *(block.base_offset for block in partition.last_copies)])
+        bucket = partition.bucket
+        start = min([bucket.covers_damage_below, *(block.base_offset for block in bucket.blocks_only_on_disk)])
         start = max(start, partition.start_offset)
         start = min(start, partition.high_watermark)
         if start > log.log_start_offset:
@@ -272,7 +275,7 @@ class Tiering:
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may come first
             if partition.leader is None:
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
-            old = partition.remote
+            old = partition.bucket.record
             if old.recovery_offset != self.recovery.offset:
                 return ErrorCode.KAFKA_STORAGE_ERROR  # its uploader must first look for objects that were forgotten
             error_code = await self.commit(partition, partition.leader, old, starting_at(old, offset))
@@ -310,7 +313,7 @@ class Tiering:
 
     def _report_damage(self, partition: Partition, history: History) -> None:
         name = partition.log.topic_partition
-        record = partition.remote
+        record = partition.bucket.record
         problems = self._partitions.problems
         end_offset: int = partition.log.log_start_offset
         if history.damaged or history.list_error is not None:  # another leader may have repaired or deleted that

@@ -107,14 +107,14 @@ class Uploader:
         recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
         if partition.failure is not None or now_ms < self._retry_ms or partition.topic in recovery.unset_topics:
             return False
-        is_due = partition.remote.recovery_offset != recovery.offset or self._is_upload_due()
+        is_due = partition.bucket.record.recovery_offset != recovery.offset or self._is_upload_due()
         if not is_due:
             self.behind_since_ms = None
         elif self.behind_since_ms is None:
             self.behind_since_ms = now_ms
-        if is_due or partition.config.tiered != partition.remote.is_tiered or not partition.continues_bucket:
+        if is_due or partition.config.tiered != partition.bucket.record.is_tiered or not partition.bucket.is_continued:
             return True
-        return self.is_review_due and (partition.remote.is_tiered or bool(partition.remote.newest))
+        return self.is_review_due and (partition.bucket.record.is_tiered or bool(partition.bucket.record.newest))
 
     def retry_now(self) -> None:
         self._retry_ms = 0
@@ -122,9 +122,9 @@ class Uploader:
     def _is_upload_due(self) -> bool:
         partition = self.partition
         log = self._log
-        offset = max(partition.remote.end_offset, log.log_start_offset)
+        offset = max(partition.bucket.record.end_offset, log.log_start_offset)
         stable_offset = partition.last_stable_offset
-        if partition.remote.is_tiered and partition.remote.end_offset < offset:
+        if partition.bucket.record.is_tiered and partition.bucket.record.end_offset < offset:
             return True
         if offset >= stable_offset or partition.config.remote_log_copy_disable:
             self._waiting_since_ms = None
@@ -144,7 +144,7 @@ class Uploader:
     def rest_on_disk(self) -> list[SegmentAge]:
         """Returns the segments, or their parts, that come after the partition's objects."""
         log = self._log
-        offset = max(self.partition.remote.end_offset, log.log_start_offset)
+        offset = max(self.partition.bucket.record.end_offset, log.log_start_offset)
         if offset >= log.log_end_offset:
             return []
         if self._backlog_offset != offset:
@@ -173,7 +173,7 @@ class Uploader:
                 slots = self._host.large_uploads if self._is_large() else self._host.small_uploads
                 async with slots:
                     self._check()
-                    old = self.partition.remote
+                    old = self.partition.bucket.record
                     stable_offset = self.partition.last_stable_offset
                     new = await self._next_record(old)
                 if new is None:
@@ -222,7 +222,7 @@ class Uploader:
         if old.is_tiered and old.end_offset < log.log_start_offset:
             raise DamagedObjectError(f"offsets {old.end_offset} to {log.log_start_offset - 1} are in no object")
         if partition.config.remote_log_copy_disable and not partition.config.tiered:
-            if partition.continues_bucket and not old.newest:
+            if partition.bucket.is_continued and not old.newest:
                 return None
             return self._record(old, [], log.log_start_offset)
 
@@ -231,7 +231,7 @@ class Uploader:
         # A start that nothing explains is damage on this disk, and no reason to delete anything in the bucket.
         start = old.start_offset if old.is_tiered else min(log.state.explained_to, log.log_start_offset)
         kept = self._usable(objects or [], max(start, old.start_offset))
-        if objects is None or len(kept) < len(objects) or not partition.continues_bucket:
+        if objects is None or len(kept) < len(objects) or not partition.bucket.is_continued:
             return await self._copy_again(old, kept)
         if partition.config.tiered and not old.is_tiered:
             new = self._record(old, objects, max(start, old.start_offset))
@@ -253,7 +253,7 @@ class Uploader:
 
     async def _objects(self, old: RemoteLogRecord) -> list[RemoteObject] | None:
         """Returns the objects of a record, or None if their list is lost and the disk can replace all of it."""
-        while self.partition.remote is old:
+        while self.partition.bucket.record is old:
             try:
                 return self.history.object_list().objects
             except Downloading as downloading:
@@ -268,24 +268,24 @@ class Uploader:
         """Returns the first objects, up to one that must be uploaded again."""
         partition = self.partition
         log = self._log
-        if not objects or (partition.config.remote_log_copy_disable and partition.continues_bucket):
+        if not objects or (partition.config.remote_log_copy_disable and partition.bucket.is_continued):
             return objects
         if partition.config.compacted:
             # Without a tombstone that the disk has dropped, a restore would bring its key back.
             lacks_tombstones = log.state.removed_below > end_of(objects[-1])
             is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
             # After an unclean election, even the first object may lack a record in favor of one that is now lost.
-            if lacks_tombstones or is_large or not partition.continues_bucket:
+            if lacks_tombstones or is_large or not partition.bucket.is_continued:
                 return []
         if self._is_erasure_due(objects, start):
             return []
         damaged = {block.key for block in self.history.damaged}
-        if not damaged and partition.continues_bucket:
+        if not damaged and partition.bucket.is_continued:
             return objects
         for index, entry in enumerate(objects):
             is_on_disk = max(entry.base_offset, start) >= log.log_start_offset
             is_repairable = entry.key in damaged and is_on_disk
-            if is_repairable or not partition.continues(end_of(entry), entry.blocks[-1].leader_epoch):
+            if is_repairable or not partition.bucket.log_continues(end_of(entry), entry.blocks[-1].leader_epoch):
                 return objects[:index]
         return objects
 
@@ -296,7 +296,7 @@ class Uploader:
         """
         partition = self.partition
         log = self._log
-        if partition.remote.is_tiered or log.compaction.cleaned_to <= log.log_start_offset:
+        if partition.bucket.record.is_tiered or log.compaction.cleaned_to <= log.log_start_offset:
             return False
         if log.damage.any or start < log.log_start_offset:  # the objects may be the only intact copy
             return False
@@ -312,7 +312,7 @@ class Uploader:
         """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""
         log = self._log
         stable_offset = self.partition.last_stable_offset
-        bucket_end = old.end_offset if self.partition.continues_bucket else 0
+        bucket_end = old.end_offset if self.partition.bucket.is_continued else 0
         if stable_offset < max(log.state.removed_below, bucket_end):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
         if old.is_tiered or (kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below)):
@@ -377,7 +377,7 @@ class Uploader:
 
     async def prepare_producers(self) -> None:
         """Computes what a new follower needs to begin where the bucket ends. It reads only the disk."""
-        offset = self.partition.follower_start
+        offset = self.partition.bucket.follower_start
         self.leader.wants_producers = False
         try:
             producers = await self._producers_at(offset)
@@ -401,7 +401,7 @@ class Uploader:
                 footer = await read_unlisted_footer(bucket, listed)
             except UnreadableObjectError:
                 continue
-            if partition.continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
+            if partition.bucket.log_continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
                 if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
                     raise BucketError(
                         f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "

@@ -145,9 +145,10 @@ class LogTimeTravel:
             return "its objects are being listed"
         now_ms = self._clock.wall_ms()
         start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms)
-        if (start := min(start, partition.high_watermark)) > max(partition.start_offset, partition.remote.start_offset):
+        start = min(start, partition.high_watermark)
+        if start > max(partition.start_offset, partition.bucket.record.start_offset):
             await commit_start(partition, Offset(start))
-            if partition.remote.start_offset < start:
+            if partition.bucket.record.start_offset < start:
                 return "its new start is not committed"
         if bucket.is_down or partition.config.remote_log_copy_disable:
             return None

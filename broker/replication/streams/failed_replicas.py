@@ -63,7 +63,7 @@ class FailedReplicas:
         )
         asked: list[object] = []
         for replica in replicas:
-            if isinstance(replica, MissingReplica) or replica.failing or replica.lacks_space:
+            if isinstance(replica, MissingReplica) or replica.failing or replica.epoch_state.offers_role:
                 disk_full = not isinstance(replica, MissingReplica) and replica.only_lacks_space
                 leader_epoch = replica.leader_epoch or LeaderEpoch(0)
                 topic_id, number = replica.key
@@ -90,7 +90,7 @@ class FailedReplicas:
                 if error in _ASK_AGAIN:
                     again.append(replica)
                 else:
-                    replica.lacks_space = False  # it asks again if that has not helped
+                    replica.stop_offering_role()
                 continue
             logger.warning("replica_given_up partition=%s epoch=%d error=%s", replica, leader_epoch, error.name)
             if isinstance(replica, MissingReplica):

@@ -72,7 +72,8 @@ class FollowerSession:
             partition = self.partitions.get(key)
             if partition is None or partition.leader_epoch is None or partition.guard.waits_for is not None:
                 position.remove = True
-            elif partition.waits_for_space:  # only the leader's log start lets it delete records, and so make space
+            elif partition.epoch_state.waits_for_space:
+                # Only the leader's log start offset lets it delete records, and so make space.
                 position.remove = position.wants_log_start = True
                 position.current_leader_epoch = partition.leader_epoch
             else:
@@ -115,8 +116,7 @@ class FollowerSession:
             level = logging.INFO if action.for_metadata else logging.WARNING
             self._back_off(key, partition, first_ms, action.error.name, received, level)
             return
-        partition.retry_ms = 0
-        partition.confirmed_round = max(partition.confirmed_round, data.confirm_round)
+        partition.fetch_succeeded(data.confirm_round)
         received.ask.append(key)
         if records and self._quota is not None and partition.throttled_as_follower:
             self._quota.record(len(records), in_sync=partition.in_isr)
@@ -134,9 +134,9 @@ class FollowerSession:
         received: Received,
         level: int = logging.WARNING,
     ) -> None:
-        is_first = not partition.retry_ms
-        partition.retry_ms = first_ms if is_first else min(partition.retry_ms * 2, _BACKOFF_MS_MAX)
-        wait_ms = self._random.randint(partition.retry_ms // 2, partition.retry_ms)
+        is_first = not partition.epoch_state.retry_ms
+        pause_ms = partition.fetch_failed(first_ms, _BACKOFF_MS_MAX)
+        wait_ms = self._random.randint(pause_ms // 2, pause_ms)
         logger.log(
             level if is_first else logging.DEBUG,
             "replica_fetch_failed partition=%s epoch=%s leader=%d error=%s retry_in_ms=%d",
@@ -160,7 +160,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     if log.log_start_offset and partition.guard.has_lost_start:
         position.has_lost_start = True
     position.high_watermark = partition.high_watermark
-    position.confirmed_round = partition.confirmed_round
+    position.confirmed_round = partition.epoch_state.confirmed_round
     if log.state.has_gaps:
         position.clean_below = log.clean_below
     if partition.compaction.recopy_reason is not None:
@@ -173,7 +173,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
 def _was_electable(partition: Partition) -> bool:
     """Returns True if the replica has been electable under its current leader, so that its gaps are harmless.
 
-    It held every committed record then; see `Partition.apply_leader_response`. If it asked about its gaps later, it
+    It held every committed record then; see `Partition._remove_diverged_records`. If it asked about its gaps later, it
     could be told to start over while that leader takes it into the ISR.
     """
     return partition.electable or partition.last_electable_epoch == partition.leader_epoch

@@ -470,7 +470,7 @@ class LeaderSession:
             _fill_log_start(data, partition)
         data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
         obstacle: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
-        if obstacle is None and partition.history is not None and partition.history.may_be_tiered:
+        if obstacle is None and partition.bucket.history is not None and partition.bucket.history.may_be_tiered:
             obstacle = _skip_history(data, partition, position)
         obstacle = obstacle or _error_or_divergence(partition, position, self.broker_id)
         if isinstance(obstacle, ErrorCode):
@@ -540,7 +540,7 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
     """
     leader = partition.leader
     log = partition.log
-    end_offset = partition.follower_start
+    end_offset = partition.bucket.follower_start
     is_empty = position.log_start_offset == position.fetch_offset
     if leader is None or not (is_empty or position.fetch_offset < log.log_start_offset):
         return None

@@ -124,7 +124,10 @@ MUTANTS: Final = (
         rewrite(
             Uploader,
             "prepare_producers",
-            ("try:", "try:\n        for it in self.partition.remote.newest[-1:]: await self._host.bucket.get(it.key)"),
+            (
+                "try:",
+                "try:\n        for it in self.partition.bucket.record.newest[-1:]: await self._host.bucket.get(it.key)",
+            ),
         ),
         rewrite(Uploader, "_copy", ("(writer.end_offset, snapshot)", "None")),
     ),

@@ -266,8 +266,8 @@ MUTANTS: Final = (
         (
             rewrite(
                 Partition,
-                "apply_leader_response",
-                ("self.electable or self.log.compaction.is_complete_below(action.offset):", "True:"),
+                "_remove_diverged_records",
+                ("not self.electable and not self.log.compaction.is_complete_below(offset):", "False:"),
             ),
         ),
         prefer=("unclean",),

@@ -52,7 +52,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 Partition,
-                "follow",
+                "_begin_following",
                 (
                     "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)",
                     "self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER); self._truncate_to(self.high_watermark)",
@@ -166,8 +166,8 @@ MUTANTS: Final = (
                 Partition,
                 "_begin_leadership",
                 (
-                    "self.leader_id = image.leader",
-                    "self.leader_id = image.leader; self._high_watermark = self.log.log_end_offset",
+                    "self._begin_epoch(image, leads=True)",
+                    "self._begin_epoch(image, leads=True); self._high_watermark = self.log.log_end_offset",
                 ),
             ),
         ),

@@ -104,7 +104,7 @@ class BucketOracle(Findings):
     # --- logs ------------------------------------------------------------------------------------------------
 
     def _lead(self, original: Callable[..., None], partition: Partition, *arguments: Any) -> None:
-        key, log, record = partition.topic_id_partition, partition.log, partition.remote
+        key, log, record = partition.topic_id_partition, partition.log, partition.bucket.record
         truncations = log.truncations
         original(partition, *arguments)
         if log.truncations != truncations:
@@ -263,7 +263,8 @@ class BucketOracle(Findings):
         what, is_old = f"a read of {partition} at {offset}", offset < partition.log.log_start_offset
         left_bytes, is_first = limits[:2]
         is_uploaded = (
-            partition.remote.is_tiered and partition.remote.start_offset <= offset < partition.remote.end_offset
+            partition.bucket.record.is_tiered
+            and partition.bucket.record.start_offset <= offset < partition.bucket.record.end_offset
         )
         if outcome.error is ErrorCode.OFFSET_OUT_OF_RANGE and is_uploaded and partition.leader is not None:
             self.report("B8", f"{what} is out of range")
@@ -281,7 +282,7 @@ class BucketOracle(Findings):
         if data != b"".join(each.data for each in wanted[: len(found)]):
             self.report("B8" if is_old else 2, f"{what} has returned other batches than were written there")
             return
-        if data and partition.remote.is_tiered and offset < partition.remote.start_offset:
+        if data and partition.bucket.record.is_tiered and offset < partition.bucket.record.start_offset:
             self.report("B5", f"{what} has returned deleted records")
         if len(data) > min(request.partition_max_bytes, left_bytes) and (len(found) > 1 or not is_first):
             self.report("B10", f"{what} has returned {len(data)} bytes")
@@ -314,9 +315,9 @@ class BucketOracle(Findings):
         """An end that is too early would make a consumer go back. Without the list of objects, it may be too late."""
         later = (each.header for each in self._truth(partition) or () if each.header.partition_leader_epoch > epoch)
         if (header := next(later, None)) is not None and end_offset is not None:
-            wanted, history = max(header.base_offset, partition.start_offset), partition.history
+            wanted, history = max(header.base_offset, partition.start_offset), partition.bucket.history
             is_exact = history is not None and history.known_list is not None
-            is_exact &= partition.remote.end_offset >= partition.log.log_start_offset  # not so after a recovery
+            is_exact &= partition.bucket.record.end_offset >= partition.log.log_start_offset  # not so after a recovery
             if end_offset < header.base_offset or (is_exact and end_offset > wanted):
                 self.report("B8", f"epoch {epoch} of {partition} ends at {wanted}, and not at {end_offset}")
 

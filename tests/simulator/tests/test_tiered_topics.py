@@ -45,7 +45,7 @@ def test_consumers_and_look_ups_see_the_history_also_under_a_new_leader() -> Non
     async def scenario(it: Tiered) -> None:
         await it.write(60)
         for _ in range(2):
-            local_start, uploaded = it.leader.log.log_start_offset, it.leader.remote.end_offset
+            local_start, uploaded = it.leader.log.log_start_offset, it.leader.bucket.record.end_offset
             assert 40 < local_start <= uploaded < 60
             assert await it.read() == list(range(60))
             special = [await it.offset(each) for each in (-1, -2, -3, -4, -5, -6)]
@@ -80,7 +80,7 @@ def test_aborted_records_stay_hidden_wherever_a_read_begins() -> None:
 def test_while_the_bucket_is_down_writes_go_on_and_the_disk_keeps_them() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
-        uploaded, it.world.bucket.is_down = it.leader.remote.end_offset, True
+        uploaded, it.world.bucket.is_down = it.leader.bucket.record.end_offset, True
         await it.write(30)
         await asyncio.sleep(30)
         assert it.leader.log.log_start_offset == uploaded and ProblemKind.UPLOADS_BEHIND in it.problems()
@@ -117,8 +117,10 @@ def test_a_damaged_object_is_uploaded_again_while_the_disk_has_its_records() -> 
         await it.write(12)
         first, second = it.object_keys()
         del it.world.bucket.objects[second]
-        await it.world.until(lambda: second not in {each.key for each in it.leader.remote.newest}, "a repair", 600)
-        assert it.leader.remote.newest[0].key != second and first in it.object_keys()
+        await it.world.until(
+            lambda: second not in {each.key for each in it.leader.bucket.record.newest}, "a repair", 600
+        )
+        assert it.leader.bucket.record.newest[0].key != second and first in it.object_keys()
         await it.configure({"local.retention.ms": "1"})
         await asyncio.sleep(10)
         assert it.leader.log.log_start_offset == 12 and await it.read() == list(range(12))
@@ -175,7 +177,7 @@ def test_a_new_replica_skips_the_history_and_knows_its_producers() -> None:
         await it.admin.alter_partition_reassignments({T: [1, node.broker_id]})
         await asyncio.sleep(10)
         new, old = it.replica(node), it.leader
-        assert new.in_isr and old.log.log_start_offset == 0 < old.remote.end_offset == new.log.log_start_offset
+        assert new.in_isr and old.log.log_start_offset == 0 < old.bucket.record.end_offset == new.log.log_start_offset
         assert (
             len(new.log.producer_states) == 2 and new.log.producer_states.encode() == old.log.producer_states.encode()
         )
@@ -223,8 +225,8 @@ def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(200)
         await asyncio.sleep(60)
-        assert it.leader.history is not None
-        listed = it.leader.history.object_list()
+        assert it.leader.bucket.history is not None
+        listed = it.leader.bucket.history.object_list()
         assert listed.record.end_offset > 190 and not listed.record.is_tiered
         assert sum(each.records_bytes for each in listed.blocks_from(0)) <= 2 * it.leader.log.size_bytes < 200 * 100 / 2
 
@@ -239,8 +241,8 @@ def test_the_bucket_never_lacks_a_compacted_record_and_also_the_one_that_replace
                 await producer.send_and_wait("t", bytes(100), key=b"%d" % (number * (number % 2)))
         await it.world.until(lambda: it.leader.log.compaction.cleaned_to > 50, "it is compacted")
         it.world.bucket.is_down = False
-        await it.world.until(lambda: bool(it.leader.remote.newest), "an upload is committed")
-        assert it.leader.remote.end_offset >= it.leader.log.compaction.cleaned_to
+        await it.world.until(lambda: bool(it.leader.bucket.record.newest), "an upload is committed")
+        assert it.leader.bucket.record.end_offset >= it.leader.log.compaction.cleaned_to
 
     with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
 
@@ -275,7 +277,7 @@ def test_replicas_that_begin_at_different_offsets_are_equal() -> None:
         assert it.replica(node).log.log_start_offset > it.leader.log.log_start_offset
         [found] = (await verify(["t"], bootstrap_servers=it.world.bootstrap_servers)).partitions
         assert (found.ok, found.end_offset) == (True, 80)
-        record, local_start = it.leader.remote, it.leader.log.log_start_offset
+        record, local_start = it.leader.bucket.record, it.leader.log.log_start_offset
         assert await it.admin.describe_tiers([T]) == {T: (0, local_start, record.end_offset, record.size_bytes)}
 
     with_topic(scenario)
@@ -291,7 +293,7 @@ def test_a_sole_replica_reads_from_the_bucket_what_is_damaged_on_its_disk(hides_
         await it.configure({"segment.ms": None})
         await it.write(2, settles=False)
         node, folder = it.leader_node, it.leader.log.directory
-        assert (it.leader.log.log_start_offset, it.leader.remote.end_offset) == (0, 3)
+        assert (it.leader.log.log_start_offset, it.leader.bucket.record.end_offset) == (0, 3)
         it.damage_batch(node, 2)
         node.kill()
         if hides_epoch:  # the log then seems to differ from the bucket
@@ -299,7 +301,7 @@ def test_a_sole_replica_reads_from_the_bucket_what_is_damaged_on_its_disk(hides_
         node.start()
         await asyncio.sleep(10)
         await it.write(10)
-        assert await it.read() == list(range(15)) and it.leader.remote.end_offset > 9 and not it.problems()
+        assert await it.read() == list(range(15)) and it.leader.bucket.record.end_offset > 9 and not it.problems()
 
     with_topic(scenario, KEPT, brokers=1)
 
@@ -313,7 +315,7 @@ async def start_log_where_bucket_ends(it: Tiered) -> None:
     await asyncio.sleep(10)
     await it.configure({"segment.ms": None, "local.retention.ms": None})
     await it.write(3)
-    assert it.leader.log.log_start_offset == it.leader.remote.end_offset == 3
+    assert it.leader.log.log_start_offset == it.leader.bucket.record.end_offset == 3
 
 
 async def restart_with_epoch_zero(it: Tiered, batch_count: int, *, keeps_checkpoint: bool) -> None:
@@ -359,9 +361,9 @@ def test_a_log_that_was_once_compacted_starts_over_after_a_fork_at_its_start() -
         await start_log_where_bucket_ends(it)
         it.leader.log.state.allow_gaps(6)
         await restart_with_epoch_zero(it, 3, keeps_checkpoint=False)  # as if an earlier leader had written them
-        assert it.leader.continues_bucket
+        assert it.leader.bucket.is_continued
         await it.write(20)
-        assert it.leader.remote.end_offset > 10 and await it.read() == [0, 1, 2, *range(6, 26)]
+        assert it.leader.bucket.record.end_offset > 10 and await it.read() == [0, 1, 2, *range(6, 26)]
 
     with_topic(scenario, KEPT, brokers=1)
 
@@ -369,7 +371,7 @@ def test_a_log_that_was_once_compacted_starts_over_after_a_fork_at_its_start() -
 def test_damage_on_the_disk_does_not_cost_the_last_copy_of_a_lost_object() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(30)
-        objects, key, history = it.world.bucket.objects, it.object_keys()[0], it.leader.history
+        objects, key, history = it.world.bucket.objects, it.object_keys()[0], it.leader.bucket.history
         assert history is not None
         lost_object = objects.pop(key)
         it.damage_batch(it.leader_node, 20)
@@ -436,12 +438,12 @@ def test_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> None
         await it.write(30)
         await it.configure({"local.retention.bytes": "-1"})
         await it.write(20)
-        it.leader.log.state.note_removed(it.leader.remote.end_offset)
-        key, history = it.object_keys()[-1], it.leader.history
+        it.leader.log.state.note_removed(it.leader.bucket.record.end_offset)
+        key, history = it.object_keys()[-1], it.leader.bucket.history
         assert history is not None
         history.damaged[next(each for each in history.object_list().blocks_from(0) if each.key == key)] = "lost"
         await asyncio.sleep(5)
-        assert it.leader.remote.newest[-1].key != key and await it.read() == list(range(50))
+        assert it.leader.bucket.record.newest[-1].key != key and await it.read() == list(range(50))
 
     with_topic(scenario, brokers=1)
 
@@ -476,7 +478,7 @@ def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(d
     async def scenario(it: Tiered) -> None:
         world, controller = it.world, it.world.controllers[1]
         await it.write(30)
-        uploaded_below = it.leader.remote.end_offset
+        uploaded_below = it.leader.bucket.record.end_offset
         with patch("klamm.broker.membership.metadata_store.COPY_PAUSE_S", 1_000):
             await it.configure({"retention.bytes": "8000"})  # the last regular copy of the metadata
             world.bucket.is_down = True
@@ -500,7 +502,7 @@ def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(d
         assert it.leader.start_offset == start_offset
         assert await it.read() == list(range(start_offset, it.count))
         await it.write(10)
-        assert it.leader.remote.end_offset > it.count - 10
+        assert it.leader.bucket.record.end_offset > it.count - 10
 
     with_topic(scenario, brokers=1)
 

@@ -357,7 +357,7 @@ class BucketWorld:
             offset = self.random.randint(partition.high_watermark // 4, partition.high_watermark)
             self.oracle.trimmed_to[topic] = max(self.oracle.trimmed_to[topic], offset)
             self.world.transcript.note(f"trim {topic} {offset}")
-            was_tiered, key = partition.remote.is_tiered, partition.topic_id_partition
+            was_tiered, key = partition.bucket.record.is_tiered, partition.topic_id_partition
             await self._admin.delete_records({(topic, 0): offset})
             is_tiered, start_offset = self.oracle.image.remote_log(key).is_tiered, self.oracle.starts[key]
             if was_tiered and is_tiered and start_offset < offset and not self.is_lossy:
@@ -455,8 +455,8 @@ class BucketWorld:
             topic
             for topic, it in replicas.items()
             if it is None
-            or it.remote.is_tiered != it.config.tiered
-            or max(it.remote.end_offset, it.start_offset) != it.log.log_end_offset
+            or it.bucket.record.is_tiered != it.config.tiered
+            or max(it.bucket.record.end_offset, it.start_offset) != it.log.log_end_offset
         ]
 
     async def finish(self) -> None:

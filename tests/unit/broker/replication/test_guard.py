@@ -187,7 +187,7 @@ def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None
         leave(cluster, RESERVE // 4, [3])
         await asyncio.sleep(2)
         await write(cluster, 1, 1)
-        assert partition(cluster, 3).waits_for_space
+        assert partition(cluster, 3).epoch_state.waits_for_space
         cluster.configure("t", {"retention.ms": "1000"})
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3, timeout_s=20)
         assert partition(cluster, 3).log.size_bytes < len(HALF_SEGMENT) * 2

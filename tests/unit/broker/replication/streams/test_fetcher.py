@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from harness.fake_clock import FakeClock
+from klamm.broker.replication.epoch_state import EpochState
 from klamm.broker.replication.streams.fetcher import REQUEST_PARTITIONS_MAX, ReplicaFetcher
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
 from klamm.broker.replication.streams.lost_leaders import LostLeaders
@@ -58,8 +59,7 @@ def replica(number: int) -> Any:
         leader_epoch=1,
         log=log,
         high_watermark=0,
-        confirmed_round=0,
-        waits_for_space=False,
+        epoch_state=EpochState(),
         guard=SimpleNamespace(waits_for=None, heard_log_start=0),
     )
 
