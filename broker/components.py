@@ -95,6 +95,7 @@ class BrokerComponents:
         file_system: FileSystem,
         controller: ControllerClient,
         log_dirs: LogDirs,
+        log_dir_lost: bool,
         kafka: KafkaListener | None,
         certificates: Mapping[str, Certificates],
         workers: Workers | NoWorkers,
@@ -109,7 +110,7 @@ class BrokerComponents:
         """
         self._config = config
         self._clock = clock
-        self._controller = controller
+        self.controller = controller
         self._log_dirs = log_dirs
         self._kafka = kafka
         self._fail = on_fatal
@@ -121,7 +122,7 @@ class BrokerComponents:
         self._authorizer = Authorizer(config.authorization, self.image, clock)
         self._quotas = ClientQuotas(self.image, clock)
         self._build_lifecycle()
-        self._build_replication()
+        self._build_replication(log_dir_lost)
         self._build_metadata(file_system)
         self._build_admin_commands(workers)
         self._build_coordinators()
@@ -166,7 +167,7 @@ class BrokerComponents:
     def _build_lifecycle(self) -> None:
         config = self._config
         self.lifecycle = BrokerLifecycle(
-            self._controller,
+            self.controller,
             self._clock,
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             on_fatal=self._fail,
@@ -177,7 +178,7 @@ class BrokerComponents:
         self.stall_watch = StallWatch(
             config.node_id,
             lambda: self.lifecycle.last_heartbeat,
-            self._controller.addresses,
+            self.controller.addresses,
             self._clock,
             config.network,
             grace_ms=config.stall_grace_ms,
@@ -189,7 +190,7 @@ class BrokerComponents:
         for manager in self._log_dirs.managers:
             manager.disk.on_change = self.lifecycle.send_heartbeat
 
-    def _build_replication(self) -> None:
+    def _build_replication(self, log_dir_lost: bool) -> None:
         config = self._config
         self.transactions = TransactionSubsystem(
             config.node_id, self.image, self._forwarding, self._clock, config.network
@@ -206,6 +207,7 @@ class BrokerComponents:
                 validates_records=config.validates_records,
                 timeout_factor=config.network.timeout_factor,
                 high_watermark_delay_ms=PROMPT_DELAY_MS if config.rack_aware_fetch else HIGH_WATERMARK_DELAY_MS,
+                log_dir_lost=log_dir_lost,
             ),
             on_fatal=self._fail,
             in_touch=lambda: self.lifecycle.is_in_touch,
@@ -229,7 +231,7 @@ class BrokerComponents:
         if log_dirs.failures:
             log_dirs.former_replicas = read_replicas(file_system, folders, config.node_id)
         self.metadata = MetadataFollower(
-            self._controller,
+            self.controller,
             self._on_metadata,
             broker_id=config.node_id,
             on_fatal=self._fail,
@@ -246,7 +248,7 @@ class BrokerComponents:
         )
         self._commands = AdminCommands(
             broker_id=config.node_id,
-            controller=self._controller,
+            controller=self.controller,
             image=self.image,
             wait_for_metadata=self.metadata.wait_for,
             configs=describer,
@@ -260,7 +262,7 @@ class BrokerComponents:
         config = self._config
         commands = self._commands
         self._producer_ids = ProducerIds(
-            config.node_id, lambda: self.lifecycle.broker_epoch, self._controller, config.network.timeout_factor
+            config.node_id, lambda: self.lifecycle.broker_epoch, self.controller, config.network.timeout_factor
         )
         self.forwarder = Forwarder(
             config.node_id,
@@ -461,4 +463,4 @@ class BrokerComponents:
 
     async def _submit(self, command: Command) -> CommandResponse:
         timeout_ms = int(COMMAND_TIMEOUT_MS * self._config.network.timeout_factor)
-        return await self._controller.submit(command, timeout_ms=timeout_ms)
+        return await self.controller.submit(command, timeout_ms=timeout_ms)

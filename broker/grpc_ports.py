@@ -152,7 +152,11 @@ class GrpcPorts:
             await server.start()
 
     async def stop(self, grace_seconds: float) -> None:
-        """Frees the ports. Calls in progress get this long to finish."""
+        """Frees the ports. Calls in progress get this long to finish.
+
+        Between `bind` and `start`, gRPC cannot free a port, so it stays open until the process ends. Starting the
+        server only to stop it would let calls in before the broker has its metadata (rule 20).
+        """
         release_port(self._held_port)
         for server in self._servers:
             await server.stop(grace_seconds)

@@ -1,11 +1,15 @@
 """Starts and stops one broker process. `components.py` creates its components, and `grpc_ports.py` its gRPC servers.
 
-Start: make sure that the log folder, the ports and the cluster are this broker's (nothing in the folder changes before
-that), recover the logs, register with the controllers, replay the metadata up to this registration (rule 20), serve
-clients, ask to be unfenced.
+To start, a broker:
 
-Stop: hand over every leadership while still serving (rule 26), stop serving, close the logs, and write the
-clean-shutdown marker last.
+1. makes sure that the log folders, the ports and the cluster are its own, and changes nothing before that;
+2. recovers its logs;
+3. registers with the controllers, and replays the metadata up to that registration (rule 20);
+4. begins to serve clients, and asks to be unfenced.
+
+To stop, it hands over every leadership while it still serves (rule 26). Then it stops serving, closes its logs, and
+writes the clean-shutdown marker last. This is not the start in reverse, so `_stop_components` spells the order out. A
+start that fails before the components exist needs no such order, and only unwinds a stack of what it has opened.
 
 Workers, if there are any, start and stop at the same time (`workers/processes.py`).
 
@@ -19,8 +23,8 @@ import asyncio
 import logging
 import os
 import uuid
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -43,7 +47,9 @@ from .config import BrokerConfig
 from .grpc_ports import GrpcPorts
 from .kafka.listener import KafkaListener
 from .kafka.route import plain_routes
+from .listeners import ListenerConfig
 from .log.disks.claims import FolderClaims
+from .log.disks.log_dirs import LogDirs
 from .log.disks.opening import open_log_dirs
 from .log.errors import LogDirectoryError
 from .log.folder.claim import RESTORING
@@ -52,13 +58,13 @@ from .log.folder.manager import OnProgress
 from .membership.client import CONTROLLERS_BEHIND, ControllerClient
 from .membership.cut_off import CUT_OFF
 from .membership.file_settings import FileSettings
-from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerState
+from .membership.lifecycle import REGISTRATION_TIMEOUT_MS
 from .membership.metadata_store import read_position
 from .membership.registration import Registration
+from .readiness import Readiness
 from .rpc.records import RecordsService
 from .rpc.service import BrokerService
 from .workers.no_workers import NoWorkers
-from .workers.readiness import why_workers_are_missing
 
 if TYPE_CHECKING:
     from .faults.injection import FaultInjection
@@ -67,10 +73,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 METADATA_TIMEOUT_MS: Final = 60_000
-_LOOK_AGAIN_MS: Final = 100
+_POLL_MS: Final = 100
 STOP_GRACE_SECONDS: Final = 1.0
-CATCH_UP_MS_MAX: Final = 600_000
-"""After this time, replicas that lag behind no longer keep the broker from being ready."""
 SLOW_STEP_SECONDS: Final = 5.0
 """A shutdown step that takes longer is logged, because a supervisor may kill the process before it ends."""
 
@@ -88,10 +92,7 @@ class ServingAt(NamedTuple):
 
 
 class BrokerServer:
-    """Lives on one event loop. Call `start`, then `wait_for_stop`, then `stop`."""
-
-    components: BrokerComponents
-    """Exists once `start` has opened the logs."""
+    """One broker, on one event loop. Call `start`, then `wait_for_stop`, and in every case `stop`."""
 
     def __init__(
         self,
@@ -112,7 +113,7 @@ class BrokerServer:
         :param on_progress: called from another thread, every few seconds while logs are loaded at the start.
         :param on_waiting: called with the reason if the start has to wait for the operator.
         :param log_dir_lost: the log folder that this broker had before is gone for good.
-        :param may_register: for a worker: awaited when its logs are loaded, before it registers.
+        :param may_register: a worker awaits this after it has loaded its logs, and before it registers.
         :param testing: the socket of the control server, for a broker of a test cluster.
         """
         if testing is not None:
@@ -127,38 +128,21 @@ class BrokerServer:
         self._workers = self._prepare_workers(testing)
         self._faults = self._prepare_faults(testing)
         self._grpc = GrpcPorts(config)
-        self._left_logs_open = False
         self._clock = ConfirmedClock(SystemClock(), settle_ms=config.retention_check_interval_ms)
         self._stop = asyncio.Event()
         self._failure: Exception | None = None
+        self._left_logs_open = False
+        self._undo_start = AsyncExitStack()  # closes what is open if the start fails before the components exist
+
+        # The start creates these, in this order.
         self._claim: FolderClaims | None = None
-        self._has_controller = False
-        self._has_log = False
-        self._has_components = False
-        self._has_registered = False
-        self._serving = False
-        self._serving_since_ms = 0
-        self._has_caught_up = False  # with all its leaders, since the start
-        self._watching: list[asyncio.Task[None]] = []
         self._kafka: KafkaListener | None = None
         self._kafka_ports: dict[str, int] = {}  # by the listeners' names
-
-    def _prepare_workers(self, testing: Path | None) -> Workers | NoWorkers:
-        config = self._config
-        if not config.worker_ids:
-            return NoWorkers()
-        from .workers.processes import Workers
-
-        return Workers(
-            config.worker_ids, config.properties, self.request_stop, log_dir_lost=self._log_dir_lost, testing=testing
-        )
-
-    def _prepare_faults(self, control_socket: Path | None) -> FaultInjection | None:
-        if control_socket is None:
-            return None
-        from .faults.injection import FaultInjection  # only a broker of a test cluster may import this
-
-        return FaultInjection(self._config, control_socket)
+        self._controller: ControllerClient | None = None
+        self._log_dirs: LogDirs
+        self._components: BrokerComponents | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self._readiness: Readiness | None = None
 
     async def start(self) -> ServingAt:
         """Starts the broker, and returns the addresses that it listens on.
@@ -174,219 +158,23 @@ class BrokerServer:
             if listener.security.tls is not None
         }
         claim = self.claim_folder()
-        self._grpc.hold()
-        if config.kafka is not None:
-            self._kafka = KafkaListener(config.kafka, plain_routes if self._faults is None else self._faults.routes)
-            self._kafka_ports = self._kafka.bind()
-        self._controller = ControllerClient(config.controllers, self._clock, config.network, config.node_id)
-        self._controller.on_behind = lambda: None if self._serving else self._on_waiting(CONTROLLERS_BEHIND)
-        self._has_controller = True
-        positions = await self._confirm_cluster(claim)
+        self._reserve_ports()
+        controller = self._connect_to_controllers()
+        positions = await self._confirm_cluster(claim, controller)
         if config.worker_ids:
-            claim.take()  # their folders are in it
+            claim.take()  # the workers' folders are inside the broker's
             self._workers.start()
         await self._open_logs(claim, positions)
         if self._may_register is not None:
             await self._may_register()
-        self._build_components(certificates)
+        self._components = self._build_components(controller, certificates)
         self._grpc.bind(self.components, certificates)
         await self._join_cluster()
         self._workers.let_register()
         await self._serve()
         await self._workers.wait_until_serving()
-        await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
-        kafka = (
-            {} if config.kafka is None else {listener.name: listener.listen.host for listener in config.kafka.listeners}
-        )
-        return ServingAt(
-            Address(config.listen.host, self._grpc.ports[GRPC_LISTENER]),
-            {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
-            any(gauge.is_full for gauge in self._log_dirs.gauges),
-        )
-
-    def _build_components(self, certificates: Mapping[str, Certificates]) -> None:
-        faults = self._faults
-        self.components = BrokerComponents(
-            self._config,
-            clock=self._clock,
-            file_system=self._file_system,
-            controller=self._controller,
-            log_dirs=self._log_dirs,
-            kafka=self._kafka,
-            certificates=certificates,
-            workers=self._workers,
-            on_fatal=self._fail,
-            on_replicas=self._on_replicas,
-            make_service=BrokerService if faults is None else faults.make_service,
-            make_records=RecordsService if faults is None else faults.make_records,
-        )
-        self.components.replica_manager.partitions.absent.are_lost = self._log_dir_lost
-        self._has_components = True
-
-    async def _serve(self) -> None:
-        """Opens the listeners, and then asks the controllers to unfence the broker."""
-        components = self.components
-        if self._faults is not None:
-            await self._faults.start(components, self._clock)
-        await self._grpc.start()
-        if self._kafka is not None:
-            self._kafka.limits.is_cut_off = components.cut_off.refuses_clients
-            self._kafka.limits.long_requests = components.service.memory.long_requests
-            self._kafka.limits.long_requests.places.append(self._kafka.limits.places)
-            await self._kafka.serve(components.kafka_context)
-        self._watching += (
-            asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
-            asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
-            asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
-            asyncio.create_task(components.metrics.copies.watch(), name="copy-watch"),
-            asyncio.create_task(components.metrics.compaction.watch(), name="compaction-watch"),
-            asyncio.create_task(self._watch_connections(), name="connection-watch"),
-            asyncio.create_task(
-                components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"
-            ),
-        )
-        self._serving = True
-        self._serving_since_ms = self._clock.monotonic_ms()
-        self._grpc.health.set_serving(True)
-        components.stall_watch.start()
-        if components.tiering is not None:
-            await components.tiering.start()
-        components.lifecycle.ready_to_unfence()
-
-    async def _watch_connections(self) -> None:
-        listeners = {
-            (listener.listen.host, self._grpc.ports[listener.name]): listener
-            for listener in self._config.grpc_listeners
-        }
-        without_logins = [address for address, listener in listeners.items() if listener.security.sasl is None]
-        await self.components.connections.run(list(listeners), without_logins)
-
-    def _cut_off_changed(self) -> None:
-        """Updates the health status, and disconnects the clients if the broker refuses them.
-
-        Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs.
-        """
-        self._grpc.health.set_serving(not self.components.cut_off.is_cut_off())
-        if self.components.cut_off.refuses_clients():
-            self.components.connections.expel_all(CUT_OFF)
-            for connection in () if self._kafka is None else tuple(self._kafka.limits.connections):
-                connection.abort(CUT_OFF)
-
-    async def _await_brokers(self, count: int) -> None:
-        """Waits until this many brokers are active, so that the starter of a local cluster need not poll them."""
-        components = self.components
-        while sum(broker.active for broker in components.metadata.image.brokers.values()) < count:
-            await components.metadata.wait_for(components.metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
-
-    def metrics(self) -> Iterator[Family]:
-        """Yields all metrics of the broker. There are none before it has registered."""
-        if not self._has_registered:
-            return
-        yield from self.components.metrics.families()
-
-    def not_ready(self) -> str | None:
-        """Returns what keeps this broker from serving clients, or None.
-
-        After a start, that includes replicas that have not caught up with their leaders or are being repaired, for up
-        to ten minutes. So a rolling restart only has to wait until each broker is ready. Damage that is
-        found later changes nothing: the broker serves all its other records.
-        """
-        if not self._serving:
-            if self._has_controller and self._controller.are_controllers_behind:
-                return CONTROLLERS_BEHIND
-            return "the broker is starting: it loads its logs or waits for the controllers"
-        components = self.components
-        if components.lifecycle.state is not BrokerState.RUNNING:
-            return f"the broker's state is: {components.lifecycle.state.value}"
-        image = components.metadata.image
-        broker_id = self._config.node_id
-        if not image.is_active(broker_id):
-            return "the controllers have fenced the broker"
-        if components.cut_off.is_cut_off():
-            return f"the broker is cut off: it has heard no active controller for {components.lifecycle.silent_s:.0f} s"
-        if not self._workers.are_serving:
-            return "workers are starting: they load their logs or wait for the controllers"
-        if (missing := why_workers_are_missing(image, broker_id, self._config.worker_ids)) is not None:
-            return missing
-        if not self._has_caught_up:
-            own = {broker_id, *self._config.worker_ids}
-            behind = sum(
-                len(own.intersection(partition.replicas).difference(partition.isr))
-                for _, partition in image.partitions()
-            )
-            if self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
-                if behind:
-                    return f"{behind} replicas have yet to catch up with their leaders"
-                if damaged := components.replica_manager.partitions.problems.count_under_repair(image):
-                    return f"{damaged} damaged replicas are being repaired from other brokers"
-                if workers := self._workers.behind:
-                    return f"the worker {min(workers)} has yet to catch up or to repair damage; see `klamm status`"
-            self._has_caught_up = True
-        return None
-
-    def claim_folder(self) -> FolderClaims:
-        """Makes sure that the log folders are this broker's, and changes nothing in them. `start` does this first.
-
-        :raises LogDirectoryError: one is in use, or has other data.
-        """
-        if self._claim is None:
-            self._claim = FolderClaims(self._file_system, list(map(str, self._config.log_dirs)), self._config.node_id)
-            self._claim.check_purpose(is_for_tests=self._faults is not None)
-            for folder in self._claim.claims:
-                if self._file_system.status(f"{folder}/{RESTORING}") is not None:
-                    raise LogDirectoryError(f"`klamm restore` has not finished in {folder}; run it again")
-        return self._claim
-
-    async def _confirm_cluster(self, claim: FolderClaims) -> dict[str, int]:
-        """Returns how far each folder has seen the metadata.
-
-        :raises LogDirectoryError: one has data of another cluster than that of the controllers.
-        """
-        expected = claim.cluster_id
-        if expected is not None:
-            claim.check_cluster(
-                await self._controller.cluster_id(timeout_ms=REGISTRATION_TIMEOUT_MS, expected=expected)
-            )
-            self._controller.cluster_id_expected = expected
-        positions = {folder: read_position(self._file_system, folder) for folder in claim.claims}
-        own = {folder: seen for folder, seen in positions.items() if seen and expected in (None, seen.cluster_id)}
-        if own:
-            self._controller.seen = max(own.values(), key=lambda seen: seen.end_offset)
-        return {folder: seen.end_offset for folder, seen in own.items()}
-
-    async def _open_logs(self, claim: FolderClaims, positions: Mapping[str, int]) -> None:
-        """Opens the logs in a thread: recovery may take long, and a controller may run on the same event loop."""
-        config = self._config
-        opening = asyncio.ensure_future(
-            asyncio.to_thread(
-                open_log_dirs,
-                claim,
-                self._file_system,
-                node_id=config.node_id,
-                clock=self._clock,
-                positions=positions,
-                config=LogManagerConfig(
-                    producer_id_expiration_ms=config.producer_id_expiration_ms,
-                    producer_id_expiration_check_interval_ms=config.producer_id_check_interval_ms,
-                    retention_check_interval_ms=config.retention_check_interval_ms,
-                    scrub_bytes_per_second=config.scrub_bytes_per_second,
-                    scrub_interval_ms=config.scrub_interval_ms,
-                    cleaner=config.log_cleaner,
-                    reserved_bytes=config.reserved_bytes,
-                    set_aside_bytes_max=config.set_aside_bytes_max,
-                ),
-                on_progress=self._on_progress,
-            )
-        )
-        try:
-            self._log_dirs = await shielded(opening)
-        except asyncio.CancelledError:
-            # A cancelled start still waits for the logs, so that `stop` can close them. Otherwise the clean-shutdown
-            # marker of the last stop would be lost.
-            self._log_dirs = await opening
-            self._has_log = True
-            raise
-        self._has_log = True
+        await self._wait_for_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
+        return self._addresses()
 
     async def start_or_stop(self) -> ServingAt | None:
         """Starts the broker like `start`, but returns None if a stop was requested before it served clients.
@@ -408,92 +196,10 @@ class BrokerServer:
             return None
         return start.result()
 
-    async def _join_cluster(self) -> None:
-        """Registers, then waits until this broker has applied the metadata with its own registration (rule 20)."""
-        config = self._config
-        components = self.components
-        endpoints = {
-            listener.name: _endpoint(listener.advertised or listener.listen, self._grpc.ports[listener.name])
-            for listener in config.grpc_listeners
-        }
-        if config.listen_for_nodes is not None:
-            endpoints[NODES_LISTENER] = _endpoint(
-                config.advertised_for_nodes or config.listen_for_nodes, self._grpc.nodes_port
-            )
-        for listener in () if config.kafka is None else config.kafka.listeners:
-            endpoints[listener.name] = _endpoint(
-                listener.advertised or listener.listen, self._kafka_ports[listener.name]
-            )
-        registration = Registration(
-            broker_id=config.node_id,
-            incarnation_id=uuid.uuid4().bytes,
-            cluster_id=self._log_dirs.cluster_id,
-            endpoints=endpoints,
-            rack=config.rack,
-            log_dir_id=self._log_dirs.log_dir_id.bytes,
-            log_dir_lost=self._log_dir_lost,
-            worker_of=config.worker_of,
-        )
-        try:
-            cluster_id = await components.lifecycle.start(
-                registration,
-                self._log_dirs.previous_broker_epoch,
-                killed_broker_epoch=self._log_dirs.killed_broker_epoch,
-                on_registered=self._log_dirs.note_registered,
-            )
-        except InconsistentClusterIdError as error:
-            raise InconsistentClusterIdError(
-                f"{config.log_dirs[0]} has data of another cluster: {error}; set log.dirs to another directory, or "
-                f"controller.quorum.bootstrap.servers to the right controllers"
-            ) from error
-        self._has_registered = True
-        self._controller.cluster_id_expected = cluster_id
-        self._log_dirs.set_cluster_id(cluster_id)
-        if config.bucket.url is not None:
-            components.build_tiering(cluster_id)
-        await components.replica_manager.start()
-        await components.groups.start()
-        await components.transactions.coordinator.start()
-        registered = components.lifecycle.broker_epoch + 1
-        await components.metadata.start(registered)
-        while not await components.metadata.wait_for(registered, METADATA_TIMEOUT_MS):
-            if not self._controller.are_controllers_behind:
-                raise KafkaError(
-                    "the controllers registered this broker but did not send the cluster metadata; see their logs"
-                )
-        components.replica_manager.partitions.set_aside_strays(components.metadata.image)
-        # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
-        while components.replica_manager.partitions.absent.are_being_reported_lost():
-            await components.metadata.wait_for(components.metadata.image.end_offset + 1, _LOOK_AGAIN_MS)
-        await self._publish_file_settings()
-
-    async def _publish_file_settings(self) -> None:
-        config = self._config
-        components = self.components
-        own = FileSettings(
-            config.node_id,
-            config.cluster_wide,
-            lambda: components.lifecycle.broker_epoch,
-            self._controller,
-            components.metadata,
-        )
-        await own.publish()
-        if own.settings:
-            self._watching.append(asyncio.create_task(own.keep_published(), name="file-settings"))
-
-    def _fail(self, error: Exception) -> None:
-        """Stops the broker because it cannot continue. The process then ends with exit code 1."""
-        if self._failure is None:
-            self._failure = error
-        self._stop.set()
-
-    @property
-    def failure(self) -> Exception | None:
-        """The error that made the broker stop, or that happened during the shutdown."""
-        return self._failure or self._workers.failure
-
     def request_stop(self) -> None:
-        self._workers.request_stop()  # at once: systemd signals all processes, and their ends are expected then
+        """Makes `wait_for_stop` return."""
+        # This cannot wait for `stop`: systemd signals all processes at once, and a worker's exit must be expected.
+        self._workers.request_stop()
         self._stop.set()
 
     async def wait_for_stop(self) -> None:
@@ -512,34 +218,343 @@ class BrokerServer:
         same state as after the last stop, so that stop's marker and epoch are kept.
         """
         self._workers.request_stop()
-        await self._stop_this_process()
+        if self._components is None:
+            await self._undo_start.aclose()
+        else:
+            await self._stop_components(self._components)
         with _logged_if_slow("workers"):
             await self._workers.wait_until_ended()
 
-    async def _stop_this_process(self) -> None:
-        if not self._has_components:
-            await self._grpc.stop(0)
-            if self._kafka is not None:
-                await self._kafka.stop(0)
-            if self._has_log:
-                await self._log_dirs.shutdown_unused()
-            elif self._claim is not None:
-                self._claim.release()
-            if self._has_controller:
-                await self._controller.close()
-            return
+    # --- state -----------------------------------------------------------------------------------------------
+
+    @property
+    def components(self) -> BrokerComponents:
+        """The parts of the broker. They exist once `start` has opened the logs."""
+        if self._components is None:
+            raise RuntimeError("the broker has not opened its logs yet")
+        return self._components
+
+    @property
+    def failure(self) -> Exception | None:
+        """The error that made the broker stop, or that happened during the shutdown."""
+        return self._failure or self._workers.failure
+
+    @property
+    def left_logs_open(self) -> bool:
+        """True if an orderly shutdown could not close every log. The next start recovers those logs."""
+        return self._left_logs_open
+
+    def not_ready(self) -> str | None:
+        """Returns the reason why this broker is not ready, or None if it is. See `readiness.py`."""
+        if self._readiness is not None:
+            return self._readiness.why_not_ready()
+        if self._controller is not None and self._controller.are_controllers_behind:
+            return CONTROLLERS_BEHIND
+        return "the broker is starting: it loads its logs or waits for the controllers"
+
+    def metrics(self) -> Iterator[Family]:
+        """Yields all metrics of the broker. There are none before it has registered."""
+        if self._components is not None and self._components.lifecycle.is_registered:
+            yield from self._components.metrics.families()
+
+    @property
+    def _is_serving(self) -> bool:
+        return self._readiness is not None
+
+    @property
+    def _kafka_listeners(self) -> Sequence[ListenerConfig]:
+        return () if self._config.kafka is None else self._config.kafka.listeners
+
+    # --- the steps of the start ------------------------------------------------------------------------------
+
+    def _prepare_workers(self, testing: Path | None) -> Workers | NoWorkers:
+        config = self._config
+        if not config.worker_ids:
+            return NoWorkers()
+        from .workers.processes import Workers
+
+        return Workers(
+            config.worker_ids, config.properties, self.request_stop, log_dir_lost=self._log_dir_lost, testing=testing
+        )
+
+    def _prepare_faults(self, control_socket: Path | None) -> FaultInjection | None:
+        if control_socket is None:
+            return None
+        from .faults.injection import FaultInjection  # only a broker of a test cluster may import this
+
+        return FaultInjection(self._config, control_socket)
+
+    def claim_folder(self) -> FolderClaims:
+        """Makes sure that the log folders are this broker's, and changes nothing in them. `start` does this first.
+
+        :raises LogDirectoryError: a folder is in use, or has other data.
+        """
+        if self._claim is None:
+            self._claim = FolderClaims(self._file_system, list(map(str, self._config.log_dirs)), self._config.node_id)
+            self._undo_start.callback(self._claim.release)
+            self._claim.check_purpose(is_for_tests=self._faults is not None)
+            for folder in self._claim.claims:
+                if self._file_system.status(f"{folder}/{RESTORING}") is not None:
+                    raise LogDirectoryError(f"`klamm restore` has not finished in {folder}; run it again")
+        return self._claim
+
+    def _reserve_ports(self) -> None:
+        # Each cleanup is noted first, because a listener may get some of its ports before another one is refused.
+        self._undo_start.push_async_callback(self._grpc.stop, grace_seconds=0)
+        self._grpc.hold()
+        if self._config.kafka is not None:
+            routes = plain_routes if self._faults is None else self._faults.routes
+            self._kafka = KafkaListener(self._config.kafka, routes)
+            self._undo_start.push_async_callback(self._kafka.stop, grace_seconds=0)
+            self._kafka_ports = self._kafka.bind()
+
+    def _connect_to_controllers(self) -> ControllerClient:
+        config = self._config
+        self._controller = ControllerClient(
+            config.controllers, self._clock, config.network, config.node_id, on_behind=self._report_controllers_behind
+        )
+        self._undo_start.push_async_callback(self._controller.close)
+        return self._controller
+
+    def _report_controllers_behind(self) -> None:
+        if not self._is_serving:
+            self._on_waiting(CONTROLLERS_BEHIND)
+
+    async def _confirm_cluster(self, claim: FolderClaims, controller: ControllerClient) -> dict[str, int]:
+        """Checks that the log folders belong to the controllers' cluster. Returns the metadata offset of each folder.
+
+        :raises LogDirectoryError: a folder has the data of another cluster.
+        """
+        expected_id = claim.cluster_id
+        if expected_id is not None:
+            claim.check_cluster(await controller.cluster_id(timeout_ms=REGISTRATION_TIMEOUT_MS, expected=expected_id))
+            controller.cluster_id_expected = expected_id
+        positions = {}
+        for folder in claim.claims:
+            position = read_position(self._file_system, folder)
+            if position and expected_id in (None, position.cluster_id):
+                positions[folder] = position
+        if positions:
+            controller.seen = max(positions.values(), key=lambda position: position.end_offset)
+        return {folder: position.end_offset for folder, position in positions.items()}
+
+    async def _open_logs(self, claim: FolderClaims, positions: Mapping[str, int]) -> None:
+        """Opens the logs in a thread: recovery may take long, and a controller may run on the same event loop."""
+        config = self._config
+        opening = asyncio.ensure_future(
+            asyncio.to_thread(
+                open_log_dirs,
+                claim,
+                self._file_system,
+                node_id=config.node_id,
+                clock=self._clock,
+                positions=positions,
+                config=_log_manager_config(config),
+                on_progress=self._on_progress,
+            )
+        )
+        try:
+            self._keep_logs(await shielded(opening))
+        except asyncio.CancelledError:
+            # A cancelled start still waits for the logs, so that `stop` can close them. Otherwise the clean-shutdown
+            # marker of the last stop would be lost.
+            self._keep_logs(await opening)
+            raise
+
+    def _keep_logs(self, log_dirs: LogDirs) -> None:
+        self._log_dirs = log_dirs
+        self._undo_start.push_async_callback(log_dirs.shutdown_unused)
+
+    def _build_components(
+        self, controller: ControllerClient, certificates: Mapping[str, Certificates]
+    ) -> BrokerComponents:
+        faults = self._faults
+        return BrokerComponents(
+            self._config,
+            clock=self._clock,
+            file_system=self._file_system,
+            controller=controller,
+            log_dirs=self._log_dirs,
+            log_dir_lost=self._log_dir_lost,
+            kafka=self._kafka,
+            certificates=certificates,
+            workers=self._workers,
+            on_fatal=self._fail,
+            on_replicas=self._on_replicas,
+            make_service=BrokerService if faults is None else faults.make_service,
+            make_records=RecordsService if faults is None else faults.make_records,
+        )
+
+    async def _join_cluster(self) -> None:
+        """Registers, then waits until this broker has applied the metadata with its own registration (rule 20)."""
         components = self.components
-        for task in self._watching:
+        cluster_id = await self._register()
+        components.controller.cluster_id_expected = cluster_id
+        self._log_dirs.set_cluster_id(cluster_id)
+        if self._config.bucket.url is not None:
+            components.build_tiering(cluster_id)
+        await components.replica_manager.start()
+        await components.groups.start()
+        await components.transactions.coordinator.start()
+        registration_end = components.lifecycle.broker_epoch + 1
+        await components.metadata.start(registration_end)
+        while not await components.metadata.wait_for(registration_end, METADATA_TIMEOUT_MS):
+            if not components.controller.are_controllers_behind:
+                raise KafkaError(
+                    "the controllers registered this broker but did not send the cluster metadata; see their logs"
+                )
+        components.replica_manager.partitions.set_aside_strays(components.metadata.image)
+        # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
+        while components.replica_manager.partitions.absent.are_being_reported_lost():
+            await components.metadata.wait_for(components.metadata.image.end_offset + 1, _POLL_MS)
+        await self._publish_file_settings()
+
+    async def _register(self) -> str:
+        """Registers with the controllers, and returns the id of the cluster."""
+        config = self._config
+        registration = Registration(
+            broker_id=config.node_id,
+            incarnation_id=uuid.uuid4().bytes,
+            cluster_id=self._log_dirs.cluster_id,
+            endpoints=self._endpoints(),
+            rack=config.rack,
+            log_dir_id=self._log_dirs.log_dir_id.bytes,
+            log_dir_lost=self._log_dir_lost,
+            worker_of=config.worker_of,
+        )
+        try:
+            return await self.components.lifecycle.start(
+                registration,
+                self._log_dirs.previous_broker_epoch,
+                killed_broker_epoch=self._log_dirs.killed_broker_epoch,
+                on_registered=self._log_dirs.note_registered,
+            )
+        except InconsistentClusterIdError as error:
+            raise InconsistentClusterIdError(
+                f"{config.log_dirs[0]} has data of another cluster: {error}; set log.dirs to another directory, or "
+                f"controller.quorum.bootstrap.servers to the right controllers"
+            ) from error
+
+    def _endpoints(self) -> dict[str, Endpoint]:
+        """Returns the addresses at which others reach this broker, by the listeners' names."""
+        config = self._config
+        endpoints = {
+            listener.name: _endpoint(listener.advertised or listener.listen, self._grpc.ports[listener.name])
+            for listener in config.grpc_listeners
+        }
+        if config.listen_for_nodes is not None:
+            endpoints[NODES_LISTENER] = _endpoint(
+                config.advertised_for_nodes or config.listen_for_nodes, self._grpc.nodes_port
+            )
+        for listener in self._kafka_listeners:
+            endpoints[listener.name] = _endpoint(
+                listener.advertised or listener.listen, self._kafka_ports[listener.name]
+            )
+        return endpoints
+
+    async def _publish_file_settings(self) -> None:
+        config = self._config
+        components = self.components
+        file_settings = FileSettings(
+            config.node_id,
+            config.cluster_wide,
+            lambda: components.lifecycle.broker_epoch,
+            components.controller,
+            components.metadata,
+        )
+        await file_settings.publish()
+        if file_settings.settings:
+            self._tasks.append(asyncio.create_task(file_settings.keep_published(), name="file-settings"))
+
+    async def _serve(self) -> None:
+        """Opens the listeners, and then asks the controllers to unfence the broker."""
+        components = self.components
+        if self._faults is not None:
+            await self._faults.start(components, self._clock)
+        await self._grpc.start()
+        if self._kafka is not None:
+            await self._kafka.serve(
+                components.kafka_context,
+                is_cut_off=components.cut_off.refuses_clients,
+                long_requests=components.service.memory.long_requests,
+            )
+        self._start_watching()
+        self._readiness = Readiness(self._config, components, self._workers, self._clock)
+        self._grpc.health.set_serving(True)
+        components.stall_watch.start()
+        if components.tiering is not None:
+            await components.tiering.start()
+        components.lifecycle.ready_to_unfence()
+
+    async def _wait_for_brokers(self, count: int) -> None:
+        """Waits until this many brokers are active, so that the starter of a local cluster need not poll them."""
+        components = self.components
+        while sum(broker.active for broker in components.metadata.image.brokers.values()) < count:
+            await components.metadata.wait_for(components.metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
+
+    def _addresses(self) -> ServingAt:
+        grpc = Address(self._config.listen.host, self._grpc.ports[GRPC_LISTENER])
+        kafka = {
+            listener.name: Address(listener.listen.host, self._kafka_ports[listener.name])
+            for listener in self._kafka_listeners
+        }
+        return ServingAt(grpc, kafka, disk_full=any(gauge.is_full for gauge in self._log_dirs.gauges))
+
+    # --- while the broker serves -----------------------------------------------------------------------------
+
+    def _start_watching(self) -> None:
+        components = self.components
+        self._tasks += (
+            asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
+            asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
+            asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
+            asyncio.create_task(components.metrics.copies.watch(), name="copy-watch"),
+            asyncio.create_task(components.metrics.compaction.watch(), name="compaction-watch"),
+            asyncio.create_task(self._watch_connections(), name="connection-watch"),
+            asyncio.create_task(
+                components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"
+            ),
+        )
+
+    async def _watch_connections(self) -> None:
+        listeners = {
+            (listener.listen.host, self._grpc.ports[listener.name]): listener
+            for listener in self._config.grpc_listeners
+        }
+        without_logins = [address for address, listener in listeners.items() if listener.security.sasl is None]
+        await self.components.connections.run(list(listeners), without_logins)
+
+    def _cut_off_changed(self) -> None:
+        """Updates the health status, and disconnects the clients if the broker refuses them.
+
+        Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs.
+        """
+        self._grpc.health.set_serving(not self.components.cut_off.is_cut_off())
+        if self.components.cut_off.refuses_clients():
+            self.components.connections.expel_all(CUT_OFF)
+            if self._kafka is not None:
+                self._kafka.disconnect_all(CUT_OFF)
+
+    def _fail(self, error: Exception) -> None:
+        """Stops the broker because it cannot continue. The process then ends with exit code 1."""
+        if self._failure is None:
+            self._failure = error
+        self._stop.set()
+
+    # --- the steps of the stop -------------------------------------------------------------------------------
+
+    async def _stop_components(self, components: BrokerComponents) -> None:
+        for task in self._tasks:
             await end_tasks(task)
         if self._faults is not None:
             await self._faults.stop_time_travel()
-        clean = self._failure is None and self._serving
+        clean = self._failure is None and self._is_serving
         await components.movers.stop(finishes_steps=clean)
         if clean and components.tiering is not None:
             await components.tiering.back_up_before_stop()
         if clean:
             await components.lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)
-        if self._serving:
+        if self._is_serving:
             self._grpc.health.set_serving(False)
             components.jobs.shutdown()
         if components.tiering is not None:
@@ -571,20 +586,17 @@ class BrokerServer:
             await components.lifecycle.stop()
         with _logged_if_slow("logs"):
             await self._close_logs(clean)
-        await self._controller.close()
-
-    @property
-    def left_logs_open(self) -> bool:
-        """True if an orderly shutdown could not close every log. The next start recovers those logs."""
-        return self._left_logs_open
+        await components.controller.close()
 
     async def _close_logs(self, clean: bool) -> None:
-        if self._failure is None and not self._has_registered:
+        lifecycle = self.components.lifecycle
+        if self._failure is None and not lifecycle.is_registered:
             await self._log_dirs.shutdown_unused()
+        elif clean and self._failure is None:  # a disk may have failed during the shutdown
+            closed_all = await self._log_dirs.shutdown(clean=True, broker_epoch=lifecycle.broker_epoch)
+            self._left_logs_open = not closed_all
         else:
-            clean = clean and self._failure is None  # a disk may have failed since
-            epoch = self.components.lifecycle.broker_epoch if clean else None
-            self._left_logs_open = not await self._log_dirs.shutdown(clean=clean, broker_epoch=epoch) and clean
+            await self._log_dirs.shutdown(clean=False, broker_epoch=None)
 
 
 @contextmanager
@@ -597,6 +609,19 @@ def _logged_if_slow(step: str) -> Iterator[None]:
         yield
     finally:
         warning.cancel()
+
+
+def _log_manager_config(config: BrokerConfig) -> LogManagerConfig:
+    return LogManagerConfig(
+        producer_id_expiration_ms=config.producer_id_expiration_ms,
+        producer_id_expiration_check_interval_ms=config.producer_id_check_interval_ms,
+        retention_check_interval_ms=config.retention_check_interval_ms,
+        scrub_bytes_per_second=config.scrub_bytes_per_second,
+        scrub_interval_ms=config.scrub_interval_ms,
+        cleaner=config.log_cleaner,
+        reserved_bytes=config.reserved_bytes,
+        set_aside_bytes_max=config.set_aside_bytes_max,
+    )
 
 
 def _endpoint(address: Address, port: int) -> Endpoint:

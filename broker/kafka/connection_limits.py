@@ -89,8 +89,8 @@ class ConnectionLimits:
         self._waiting: dict[str, dict[LimitedConnection, None]] = {}  # for that memory, by user, the oldest first
         self._sweep: asyncio.TimerHandle | None = None
         self._is_stopped = False
-        self.is_cut_off: Callable[[], bool] = lambda: False
-        self.long_requests = LongRequests(self.places)  # the broker replaces it with the one that gRPC has, too
+        self._is_cut_off: Callable[[], bool] = lambda: False
+        self.long_requests = LongRequests(self.places)  # until `start` brings the shared one
 
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
@@ -104,9 +104,14 @@ class ConnectionLimits:
         self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
         self._rates = {name: self._rates.get(name) or SampledRate() for name in self._rates_max}
 
-    def start(self, unsent_responses: UnsentResponses) -> None:
-        """Begins to close idle connections. `unsent_responses` is shared with the handlers."""
+    def start(
+        self, unsent_responses: UnsentResponses, long_requests: LongRequests, is_cut_off: Callable[[], bool]
+    ) -> None:
+        """Begins to close idle connections. The arguments are shared with the rest of the broker."""
         self._unsent_responses = unsent_responses
+        self._is_cut_off = is_cut_off
+        self.long_requests = long_requests
+        long_requests.places.append(self.places)
         self._schedule_sweep()
 
     def stop(self) -> None:
@@ -147,7 +152,7 @@ class ConnectionLimits:
         """
         if self._is_stopped:
             return "the broker is shutting down"
-        if self.is_cut_off():
+        if self._is_cut_off():
             return CUT_OFF
         if len(self.connections) + more > self._config.connections_max:
             return f"max.connections is {self._config.connections_max}"

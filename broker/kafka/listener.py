@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from ...cluster.process.held_port import hold_port, release_port
 from ...proto.errors import KafkaError
 from ..access.connections import OpenConnection
+from ..access.long_requests import LongRequests
 from ..listeners import KafkaConfig, ListenerConfig
 from .backlog import PlainAcceptor
 from .connection import Connection
@@ -74,13 +75,21 @@ class KafkaListener:
                 raise _refused(listener, error) from error
         return {name: sockets[0].getsockname()[1] for name, sockets in self._sockets.items()}
 
-    async def serve(self, broker: BrokerContext) -> None:
+    async def serve(
+        self,
+        broker: BrokerContext,
+        *,
+        is_cut_off: Callable[[], bool] = lambda: False,
+        long_requests: LongRequests | None = None,
+    ) -> None:
         """Begins to accept connections.
 
+        :param is_cut_off: new connections are refused while this returns True.
+        :param long_requests: shared with the gRPC listeners, so that a user's pause applies to both protocols.
         :raises KafkaError: another process has taken a port since `bind`.
         """
         self.broker = broker
-        self.limits.start(broker.unsent_responses)
+        self.limits.start(broker.unsent_responses, long_requests or LongRequests(), is_cut_off)
         for listener in self._config.listeners:
             try:
                 for bound in self._sockets[listener.name]:
@@ -168,6 +177,11 @@ class KafkaListener:
         counts.update(connection.listener_name for connection in self.limits.connections)
         return counts
 
+    def disconnect_all(self, reason: str) -> None:
+        """Closes every connection at once."""
+        for connection in tuple(self.limits.connections):
+            connection.abort(reason)
+
     async def stop(self, grace_seconds: float) -> None:
         """Accepts no more connections, waits up to `grace_seconds` for requests that have begun, and closes."""
         for sockets in self._sockets.values():
@@ -184,8 +198,7 @@ class KafkaListener:
             if (all(drained) and not limits.connections) or limits.now() >= deadline:
                 break
             await asyncio.sleep(_DRAIN_STEP_SECONDS)
-        for connection in tuple(limits.connections):
-            connection.abort("the broker is shutting down")
+        self.disconnect_all("the broker is shutting down")
         await limits.all_closed()
 
 

@@ -120,7 +120,13 @@ class ControllerClient:
     """Sends commands to the active controller, and finds it. Lives on one event loop."""
 
     def __init__(
-        self, bootstrap: Sequence[tuple[str, int]], clock: Clock, network: NodeNetwork = TCP, broker_id: int = NONE_ID
+        self,
+        bootstrap: Sequence[tuple[str, int]],
+        clock: Clock,
+        network: NodeNetwork = TCP,
+        broker_id: int = NONE_ID,
+        *,
+        on_behind: Callable[[], None] = lambda: None,
     ) -> None:
         self._clock = clock
         self._network = network
@@ -138,7 +144,7 @@ class ControllerClient:
         formatted as new by mistake leads a cluster of its own, perhaps at an address that brokers know."""
         self.seen = MetadataPosition()
         """How far this broker has seen the metadata. Controllers that have less are refused (rule 43)."""
-        self.on_behind: Callable[[], None] = lambda: None
+        self._on_behind = on_behind
         """Called when `are_controllers_behind` becomes True."""
         self._broker_id = broker_id
         self._behind: ControllerLink | None = None
@@ -411,7 +417,7 @@ class ControllerClient:
         if response.is_behind and self._active is None:
             if self._behind is None:
                 logger.error("controllers_behind address=%s action=%s", link.address, CONTROLLERS_BEHIND)
-                self.on_behind()
+                self._on_behind()
             self._behind = link
         return response
 

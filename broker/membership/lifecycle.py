@@ -140,6 +140,11 @@ class BrokerLifecycle:
         return self._state
 
     @property
+    def is_registered(self) -> bool:
+        """True once the controllers have accepted a registration of this process."""
+        return self._broker_epoch is not None
+
+    @property
     def broker_epoch(self) -> BrokerEpoch:
         """The epoch of the latest registration. Every request in this broker's name carries it (rule 11)."""
         if self._broker_epoch is None:

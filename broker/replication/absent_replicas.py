@@ -41,6 +41,8 @@ class AbsentReplicas:
         log_dirs: LogDirs,
         problems: ReplicaProblems,
         tell_controllers: Callable[[MissingReplica], None],
+        *,
+        are_lost: bool,
     ) -> None:
         self._broker_id = broker_id
         self._log_dirs = log_dirs
@@ -48,7 +50,7 @@ class AbsentReplicas:
         self._tell_controllers = tell_controllers
         self._keys: set[TopicIdPartition] = set()
         self._found_at = 0  # the metadata offset at which they were found
-        self.are_lost = False
+        self._are_lost = are_lost
         """The operator says that the missing directories are gone for good."""
 
     def __contains__(self, key: TopicIdPartition) -> bool:
@@ -56,7 +58,7 @@ class AbsentReplicas:
 
     def are_being_reported_lost(self) -> bool:
         """Returns True until the controllers have noted the loss of all logs that the operator has declared lost."""
-        return self.are_lost and not all(map(self._log_dirs.may_have_failed, self._keys))
+        return self._are_lost and not all(map(self._log_dirs.may_have_failed, self._keys))
 
     def find(self, local: BrokerDelta, image: MetadataImage) -> None:
         """Finds the replicas whose logs may be on a missing disk.
@@ -98,12 +100,12 @@ class AbsentReplicas:
         if not has_failed and _may_begin_empty(partition, broker_id):
             self.release(key)
             return False
-        is_lost = not has_failed and (self.are_lost or not partition.may_be_last_copy(broker_id))
+        is_lost = not has_failed and (self._are_lost or not partition.may_be_last_copy(broker_id))
         if is_lost or broker_id in partition.isr:
             name = f"{local.topic.name}-{key.partition}"
             wire_key = (key.topic_id.bytes, key.partition)
             replica = MissingReplica(name, wire_key, partition.leader_epoch, is_offline=True)
-            self._tell_controllers(replica._replace(is_lost=is_lost, even_if_last=self.are_lost))
+            self._tell_controllers(replica._replace(is_lost=is_lost, even_if_last=self._are_lost))
         if not is_lost:
             message = self._why_it_waits(has_failed=has_failed)
             self._problems.report(local.topic.name, key.partition, ProblemKind.LOG_FAILED, message)

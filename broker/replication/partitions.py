@@ -82,6 +82,7 @@ class Partitions:
         topic_defaults: Mapping[str, str],
         tick_ms: int,
         high_watermark_delay_ms: int,
+        log_dir_lost: bool,
         transport: ReplicaTransport | None,
         random: Random,
         on_fatal: Callable[[Exception], None],
@@ -180,7 +181,9 @@ class Partitions:
         self._failure_sender: CommandSender[FailingReplica] = CommandSender(
             FailedReplicas(broker_id, full_brokers), submit=submit, broker_epoch=broker_epoch, random=random
         )
-        self.absent: Final = AbsentReplicas(broker_id, log_dirs, self.problems, self._failure_sender.want)
+        self.absent: Final = AbsentReplicas(
+            broker_id, log_dirs, self.problems, self._failure_sender.want, are_lost=log_dir_lost
+        )
         log_dirs.on_failure.append(self._log_dir_failed)
         log_dirs.mover.is_being_repaired = self._is_being_repaired
 

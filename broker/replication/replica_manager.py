@@ -47,6 +47,7 @@ class ReplicaConfig:
     validates_records: bool = True
     timeout_factor: float = 1.0  # see NodeNetwork
     high_watermark_delay_ms: int = HIGH_WATERMARK_DELAY_MS  # until followers hear of it without new records
+    log_dir_lost: bool = False  # the operator says that missing log directories are gone for good
 
 
 class ReplicaManager:
@@ -93,6 +94,7 @@ class ReplicaManager:
             topic_defaults=config.topic_defaults,
             tick_ms=config.tick_ms,
             high_watermark_delay_ms=config.high_watermark_delay_ms,
+            log_dir_lost=config.log_dir_lost,
             transport=transport,
             random=random or Random(),
             on_fatal=on_fatal or _log_fatal,

@@ -40,7 +40,7 @@ MUTANTS: Final = (
             rewrite(
                 BrokerServer,
                 "_join_cluster",
-                ("while not await components.metadata.wait_for(registered, METADATA_TIMEOUT_MS):", "if False:"),
+                ("while not await components.metadata.wait_for(registration_end, METADATA_TIMEOUT_MS):", "if False:"),
             ),
         ),
         prefer=("kills",),
@@ -53,7 +53,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 BrokerServer,
-                "_stop_this_process",
+                "_stop_components",
                 ("await components.lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)", "pass"),
             ),
         ),

@@ -33,7 +33,7 @@ def current_node_id() -> int:
 def serving_server(node: BrokerNode) -> BrokerServer | None:
     """The broker's server object, once it has started."""
     server = node.server
-    return server if server is not None and server._has_components else None
+    return server if server is not None and server._components is not None else None
 
 
 def replicas(node: BrokerNode) -> tuple[Partition, ...]:

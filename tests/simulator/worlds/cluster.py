@@ -233,7 +233,7 @@ class BrokerNode(Node):
     def epoch(self) -> int:
         """The epoch of the running process; -1 before it is registered."""
         server = self.server
-        epoch = None if server is None or not server._has_components else server.components.lifecycle._broker_epoch
+        epoch = None if server is None or server._components is None else server.components.lifecycle._broker_epoch
         return -1 if epoch is None else epoch
 
     def cut_power(self) -> None:

@@ -16,6 +16,7 @@ from klamm.broker.config import BrokerConfig
 from klamm.broker.grpc_ports import GrpcPorts
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.readiness import Readiness
 from klamm.broker.server import BrokerServer
 from klamm.cluster.process.standard_services import Health
 from klamm.cluster.process.system_clock import SystemClock
@@ -27,6 +28,7 @@ class Recorder:
     """Stands in for any dependency of the broker, and records the calls on it."""
 
     broker_epoch = BrokerEpoch(7)
+    is_registered = True
 
     def __init__(self, name: str, calls: list[str], on_call: Callable[[str], Awaitable[None]]) -> None:
         self._name = name
@@ -76,14 +78,14 @@ def stopped(
         )
         components.tiering = None
         names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
-        for name in (*names.split(), "forwarder", "movers"):
+        for name in (*names.split(), "forwarder", "movers", "controller"):
             setattr(components, name, Recorder(name, calls, on_call))
-        for name in ("kafka", "grpc", "log_dirs", "controller"):
+        for name in ("kafka", "grpc", "log_dirs"):
             setattr(server, f"_{name}", Recorder(name, calls, on_call))
-        server.components = components
+        server._components = components
         server._grpc.health = Health(())
-        server._has_log = server._has_components = server._has_registered = True
-        server._serving = serving
+        if serving:
+            server._readiness = Readiness(server._config, components, server._workers, SystemClock())
         server.request_stop()
         try:
             await server.wait_for_stop()
