@@ -7,19 +7,19 @@ again during the maintenance hands over again.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..proto.identifiers import BrokerId, NodeId
+from ..transport.backoff import Backoff
 from .raft.node import RaftNode
 from .state_machine import MetadataStateMachine
 
-_RETRY_S: Final = 0.5
+_RETRY_MS: Final = 500
 """The first pause between two attempts; it doubles each time. There may have been no live transferee, or it may have
 failed. The pauses keep failing transfers from blocking all commands.
 """
-_RETRY_S_MAX: Final = 60.0
+_RETRY_MS_MAX: Final = 60_000
 
 
 def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
@@ -32,12 +32,11 @@ def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
 
 async def leave_during_maintenance(node_id: NodeId, raft: RaftNode, machine: MetadataStateMachine) -> None:
     """Hands over whenever it has to, forever. For a controller that shares its process with the broker of its id."""
-    retry_s = _RETRY_S
+    backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
     while True:
         if avoid := nodes_to_avoid(machine.image, node_id):
             raft.hand_over(avoid)
-            await asyncio.sleep(retry_s)
-            retry_s = min(2 * retry_s, _RETRY_S_MAX)
+            await backoff.pause()
         else:
-            retry_s = _RETRY_S
+            backoff.reset()
             await machine.log.wait_for_change()

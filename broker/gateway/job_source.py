@@ -18,7 +18,7 @@ from ...proto.identifiers import BrokerId
 from ...proto.records_pb2 import RETURN, Job
 from ..peers.forwarder import requester_message
 from ..peers.links import Link, Links, ask
-from ..peers.routing import Backoff
+from ..peers.routing import peer_backoff
 from .caller import Caller
 from .memory import RESPONSE_BYTES, reserved
 from .outbox import Outbox
@@ -93,7 +93,7 @@ class JobSource:
 
     async def _send_partitions(self) -> None:
         """Tries until the leader has the partitions and claims. `run` does nothing while the client wants no jobs."""
-        backoff = Backoff()
+        backoff = peer_backoff()
         while self._partitions:
             try:
                 await self._open()
@@ -141,7 +141,7 @@ class JobSource:
             raise
 
     async def run(self) -> None:
-        backoff = Backoff()
+        backoff = peer_backoff()
         while True:
             try:
                 await self._open()  # at once, to take over the locks of an earlier session

@@ -18,7 +18,7 @@ from ..groups.coordinator import GroupCoordinator
 from ..groups.modern.membership import JOIN_EPOCH, LEAVE_EPOCH
 from ..groups.share_request import GATEWAY_RACK, ShareHeartbeatRequest
 from ..peers.links import Link, Links, ask
-from ..peers.routing import Backoff, Retries
+from ..peers.routing import Retries, peer_backoff
 from ..peers.service import Held
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class Membership:
                 async with asyncio.timeout(self._interval_ms / 1000):
                     await self._is_due.wait()
             self._is_due.clear()
-            backoff = Backoff()
+            backoff = peer_backoff()
             while not await self._has_stayed():
                 await backoff.pause()
 

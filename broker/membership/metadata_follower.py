@@ -28,6 +28,7 @@ from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
+from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import error_number
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
@@ -143,7 +144,7 @@ class MetadataFollower:
         return False
 
     async def _follow(self) -> None:
-        pause_ms = RETRY_PAUSE_MS
+        backoff = Backoff(RETRY_PAUSE_MS, RETRY_PAUSE_MS_MAX)
         while True:
             active = await self._client.active()
             before = self._replayed.end_offset
@@ -156,8 +157,11 @@ class MetadataFollower:
                 logger.error("metadata_gap controller=%d error=%s", active.controller_id, error)
             except grpc.aio.AioRpcError as error:
                 self._stream_failed(active, error)
-            pause_ms = RETRY_PAUSE_MS if self._replayed.end_offset > before else min(pause_ms * 2, RETRY_PAUSE_MS_MAX)
-            await asyncio.sleep(jittered(pause_ms) / 1000)
+            if self._replayed.end_offset > before:
+                backoff.reset()
+            else:
+                backoff.count_failure()
+            await asyncio.sleep(jittered(backoff.upcoming_ms) / 1000)
 
     def _stream_failed(self, active: ActiveController, error: grpc.aio.AioRpcError) -> None:
         if error_number(error) == ErrorCode.INCONSISTENT_CLUSTER_ID:

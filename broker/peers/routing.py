@@ -9,6 +9,7 @@ from typing import Final
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import KafkaError, LeaderNotAvailableError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicIdPartition
+from ...transport.backoff import Backoff
 from ...transport.timeouts import GrowingTimeouts
 from .links import Link, Links
 
@@ -18,25 +19,16 @@ _FIRST_PAUSE_MS: Final = 10
 _PAUSE_MS_MAX: Final = 250
 
 
-class Backoff:
-    """Pauses that double, up to a quarter of a second."""
-
-    def __init__(self) -> None:
-        self._pause_ms = _FIRST_PAUSE_MS
-
-    def reset(self) -> None:
-        self._pause_ms = _FIRST_PAUSE_MS
-
-    async def pause(self) -> None:
-        await asyncio.sleep(self._pause_ms / 1000)
-        self._pause_ms = min(2 * self._pause_ms, _PAUSE_MS_MAX)
+def peer_backoff() -> Backoff:
+    """Returns the pauses between attempts to reach another broker."""
+    return Backoff(_FIRST_PAUSE_MS, _PAUSE_MS_MAX)
 
 
-class Retries(Backoff):
+class Retries:
     """The attempts of one request. Its timeout starts when this object is created."""
 
     def __init__(self, timeout_ms: int) -> None:
-        super().__init__()
+        self._backoff = peer_backoff()
         self._now_s = asyncio.get_running_loop().time
         self._ends_s = self._now_s() + timeout_ms / 1000
 
@@ -47,7 +39,11 @@ class Retries(Backoff):
     @property
     def has_time_left(self) -> bool:
         """True if another attempt fits in after the next pause."""
-        return self.left_ms > 2 * self._pause_ms
+        return self.left_ms > 2 * self._backoff.upcoming_ms
+
+    async def pause(self) -> None:
+        """Waits until the next attempt is due, even if time is up."""
+        await self._backoff.pause()
 
     async def pause_or_raise(self, error: KafkaError) -> None:
         """Waits until the next attempt is due.

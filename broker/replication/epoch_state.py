@@ -6,6 +6,8 @@ fields, but change them only through the methods of `Partition`.
 
 from __future__ import annotations
 
+from ...transport.backoff import Backoff
+
 
 class EpochState:
     """The state of one replica in one leader epoch."""
@@ -15,8 +17,8 @@ class EpochState:
         """True once a follower has begun to fetch."""
         self.confirmed_round = 0
         """The last round in which the leader asked this follower to confirm its leadership."""
-        self.retry_ms = 0
-        """The follower's last pause after a failed fetch, or 0 if the last fetch succeeded."""
+        self.backoff: Backoff | None = None
+        """The follower's pauses between failed fetches, or None if the last fetch succeeded."""
         self.waits_for_space = False
         """True while a follower copies nothing because its disk is full."""
         self.offers_role = False

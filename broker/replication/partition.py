@@ -28,6 +28,7 @@ from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.offset_gaps import Gaps, gaps_of
 from ...proto.replication_pb2 import ReplicaPartitionData
+from ...transport.backoff import Backoff
 from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
@@ -435,15 +436,16 @@ class Partition:
     def fetch_succeeded(self, confirm_round: int) -> None:
         """Notes that a response was applied. The next fetch confirms the round that the leader asked for in it."""
         state = self.epoch_state
-        state.retry_ms = 0
+        state.backoff = None
         if confirm_round > state.confirmed_round:
             state.confirmed_round = confirm_round
 
-    def fetch_failed(self, first_pause_ms: int, pause_ms_max: int) -> int:
+    def fetch_failed(self, first_pause_ms: int, pause_ms_max: int) -> float:
         """Notes that a fetch failed, and returns the pause before the next one. It doubles with each failure."""
         state = self.epoch_state
-        state.retry_ms = min(2 * state.retry_ms, pause_ms_max) if state.retry_ms else first_pause_ms
-        return state.retry_ms
+        if state.backoff is None:
+            state.backoff = Backoff(first_pause_ms, pause_ms_max)
+        return state.backoff.next_ms()
 
     def fetch_again(self) -> None:
         """Sends this follower's position again, because something in it has changed."""

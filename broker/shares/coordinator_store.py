@@ -11,6 +11,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicIdPartition
 from ...proto.share_state_pb2 import SharePartitionResponse, ShareStateRequest
+from ...transport.backoff import Backoff
 from ...transport.timeouts import GrowingTimeouts
 from .snapshot_codec import decode_snapshot, encode_snapshot
 from .state_requests import AskBroker, answers_of, partition_request, requests_for
@@ -85,14 +86,13 @@ class CoordinatorStore:
 
     async def _call(self, request: ShareStateRequest) -> Sequence[SharePartitionResponse]:
         ends_ms = self._clock.monotonic_ms() + _CALL_MS
-        pause_ms = _PAUSE_MS_MIN
+        backoff = Backoff(_PAUSE_MS_MIN, _PAUSE_MS_MAX)
         while (answers := await self._attempt(request)) is None:
-            if self._clock.monotonic_ms() + pause_ms >= ends_ms:
+            if self._clock.monotonic_ms() + backoff.upcoming_ms >= ends_ms:
                 logger.info("share_state_not_available group=%s waited_ms=%d", request.group_id, _CALL_MS)
                 unknown = SharePartitionResponse(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE)
                 return [unknown] * len(request.partitions)
-            await asyncio.sleep(pause_ms / 1000)
-            pause_ms = min(2 * pause_ms, _PAUSE_MS_MAX)
+            await backoff.pause()
         return answers
 
     async def _attempt(self, request: ShareStateRequest) -> Sequence[SharePartitionResponse] | None:

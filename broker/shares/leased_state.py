@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, LeaderEpoch
+from ...transport.backoff import Backoff
 from ...transport.timeouts import TIMEOUT_MS_MAX
 from .delivery_rules import DeliveryRules
 from .share_partition import SharePartition
@@ -79,7 +80,7 @@ class LeasedState:
         self._wanted_lease_ms = LEASE_MS  # that of the next write
         self._write_began_ms = 0
         self._round_trip_ms = self._noted_at_ms = 0  # of the last confirmation
-        self._pause_ms = 0
+        self._backoff = Backoff(_RETRY_MS_MIN, _RETRY_MS_MAX)
         self._unstored: dict[asyncio.Future[ErrorCode], tuple[int, int]] = {}  # sequence and ascending deadline
         self.rules = DeliveryRules()
         self.core: SharePartition | None = None
@@ -120,10 +121,9 @@ class LeasedState:
         self._asking = None
         if error:
             self._is_in_doubt = True
-            self._pause_ms = min(max(2 * self._pause_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)
-            self.retry_ms = now_ms + self._pause_ms
+            self.retry_ms = now_ms + int(self._backoff.next_ms())
         else:
-            self._pause_ms = 0
+            self._backoff.reset()
             self.retry_ms = 0
             self._lease_end_ms = began_ms + self._lease_ms
         self._changed()

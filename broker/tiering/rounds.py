@@ -35,6 +35,7 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
+from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
@@ -162,18 +163,17 @@ class Rounds:
         return [] if self.last is None else list(self.last.state.held_back)
 
     async def run(self) -> None:
-        retry_ms = _RETRY_MS
+        backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
         while True:
             began_ms = self._clock.monotonic_ms()
-            pause_ms = _RETRY_MS
+            pause_ms: float = _RETRY_MS
             if self.is_in_charge:
                 try:
                     await self._make_if_due()
-                    retry_ms = _RETRY_MS
+                    backoff.reset()
                     pause_ms = began_ms + self._config.backup_interval_ms - self._clock.monotonic_ms()
                 except KafkaError:
-                    pause_ms = retry_ms
-                    retry_ms = min(2 * retry_ms, _RETRY_MS_MAX)
+                    pause_ms = backoff.next_ms()
             await asyncio.sleep(pause_ms / 1000)
 
     async def close(self) -> None:

@@ -32,6 +32,7 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.backoff import Backoff
 from ...transport.timeouts import GrowingTimeouts
 from ..replication.transactions.verification import AddedPartition
 from .marker_writer import EndedTransaction, MarkerWriter
@@ -247,7 +248,8 @@ class LeaderMarkerSender:
         sent = [attempt for its_attempts in by_delivery.values() for attempt in its_attempts]
         again = [attempt for attempt, error in zip(sent, errors, strict=True) if self._is_open_after(attempt, error)]
         if again:
-            pause_ms = min(PAUSE_MS << min(max(attempt.number for attempt in again) - 1, 10), PAUSE_MS_MAX)
+            failures = max(attempt.number for attempt in again)
+            pause_ms = Backoff(PAUSE_MS, PAUSE_MS_MAX).pause_after_ms(failures)
             asyncio.get_running_loop().call_later(pause_ms / 1000, self._send_again, again)
 
     def _is_open_after(self, attempt: _Attempt, error: ErrorCode) -> bool:

@@ -15,6 +15,7 @@ from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, ProducerEpoch, ProducerId
+from ...transport.backoff import Backoff
 from ...transport.timeouts import GrowingTimeouts
 from ..coordination.keys import partition_of
 from ..replication.transactions.verification import VerificationRequest
@@ -82,9 +83,10 @@ class VerificationClient:
     ) -> Sequence[ErrorCode]:
         began_ms = self._clock.monotonic_ms()
         left_ms = timeout_ms
-        pause_ms = BUSY_PAUSE_MS
+        backoff = Backoff(BUSY_PAUSE_MS, WAIT_MS_MAX)
         while max(epochs) == question.producer_epoch:
             errors = await self._ask(question, left_ms)
+            pause_ms = backoff.upcoming_ms
             waited_ms = self._clock.monotonic_ms() - began_ms + pause_ms
             undecided = {error for error in errors if error not in _FINAL}
             limit_ms = BUSY_MS_MAX if undecided == {ErrorCode.CONCURRENT_TRANSACTIONS} else WAIT_MS_MAX
@@ -93,7 +95,7 @@ class VerificationClient:
             await asyncio.sleep(pause_ms / 1000)
             left_ms = timeout_ms - waited_ms
             if limit_ms == WAIT_MS_MAX:
-                pause_ms *= 2
+                backoff.count_failure()
         return [ErrorCode.INVALID_PRODUCER_EPOCH] * len(question.partitions)
 
     async def _ask(self, question: VerificationRequest, timeout_ms: int) -> Sequence[ErrorCode]:

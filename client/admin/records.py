@@ -16,7 +16,7 @@ from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, MessageSiz
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX, TopicId, TopicPartition
 from ..config import CommonConfig
 from ..consume.offset_lookup import ask_for_offsets
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.leader import with_leader
 from ..structs import Partition, PartitionTiers
@@ -90,7 +90,7 @@ class AsyncRecordAdmin:
         pending = {TopicPartition(*partition): offset for partition, offset in records_to_delete.items()}
         timeout_ms = self._config.request_timeout_ms if timeout_ms is None else timeout_ms
         deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
-        backoff = Backoff(cluster.random)
+        backoff = client_backoff(cluster.random)
         starts: dict[TopicPartition, int] = {}
         while pending:
             await cluster.refresh({partition.topic for partition in pending})

@@ -19,7 +19,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ...transport.cancellation import end_tasks
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.fork import FORK_ADVICE
 from ..structs import OffsetAndTimestamp, Partition
@@ -327,7 +327,7 @@ class ConsumerCore:
 
     async def _find_start(self, subscription: Subscription) -> None:
         """Finds out which partitions a new subscription has, and what "latest" is for them."""
-        backoff = Backoff(self.cluster.random, initial_ms=50)
+        backoff = client_backoff(self.cluster.random, initial_ms=50)
         while True:
             try:
                 await self._refresh_subscribed()
@@ -355,7 +355,7 @@ class ConsumerCore:
 
     async def _keep_looking(self) -> None:
         """Requests metadata until all subscribed topics exist. A topic can be created after its consumer."""
-        backoff = Backoff(self.cluster.random, initial_ms=50)
+        backoff = client_backoff(self.cluster.random, initial_ms=50)
         warn_at_ms = self.cluster.clock.monotonic_ms() + _MISSING_WARNING_DELAY_MS
         has_warned = False
         while not self.closed and self._misses_topics:

@@ -18,7 +18,7 @@ from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchReque
 from ...proto.errors import CorruptRecordError, ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
 from ...transport.cancellation import end_tasks
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
@@ -65,7 +65,7 @@ class Fetcher:
         self._fetches: dict[asyncio.Task[None], _Fetch] = {}
         self._resets: dict[asyncio.Task[None], dict[TopicPartition, int]] = {}
         self._metadata = MetadataRefresher(cluster, self.wake_here)
-        self._backoff = Backoff(cluster.random)
+        self._backoff = client_backoff(cluster.random)
         self._timer: asyncio.TimerHandle | None = None
         self._tick: asyncio.TimerHandle | None = None
         self._pump_due = False

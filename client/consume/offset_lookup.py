@@ -14,7 +14,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, RequestTimedOutError, error_for
 from ...proto.identifiers import NONE_ID, TopicPartition
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..structs import OffsetAndTimestamp
 
@@ -60,7 +60,7 @@ async def ask_for_offsets(
 ) -> None:
     """Asks the leaders for offsets as `look_up_offsets` does, but passes on the responses as they are."""
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
-    backoff = Backoff(cluster.random)
+    backoff = client_backoff(cluster.random)
     pending = dict(timestamps)
     reason = ""
     call_ms = float(_CALL_TIMEOUT_MS)

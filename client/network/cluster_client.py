@@ -30,7 +30,7 @@ from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
 from ..config import DEFAULT_BOOTSTRAP_SERVERS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
-from .backoff import Backoff
+from .backoff import client_backoff
 from .metadata_cache import MetadataCache
 from .system_clock import SystemClock
 from .transport import Channels, NotGrpcError, call
@@ -299,7 +299,7 @@ class ClusterClient:
         :raises KafkaError: the last failure, or one that a retry would not fix
         """
         deadline_ms = self.clock.monotonic_ms() + timeout_ms
-        backoff = Backoff(self.random)
+        backoff = client_backoff(self.random)
         error: KafkaError = NodeNotReadyError("no broker could be reached")
         while True:
             try:

@@ -27,7 +27,7 @@ from ...proto.errors import (
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
 from ..structs import BrokerAddress
-from .backoff import Backoff
+from .backoff import client_backoff
 from .cluster_client import ClusterClient
 from .transport import call, keep_open
 
@@ -137,7 +137,7 @@ class CoordinatorClient:
         :raises KafkaTimeoutError: with the last error
         :raises KafkaError: a retry would not help
         """
-        backoff = Backoff(self._cluster.random)
+        backoff = client_backoff(self._cluster.random)
         reason = "the coordinator did not respond in time"
         try:
             async with asyncio.timeout(timeout_ms / 1000):

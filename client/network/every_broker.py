@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ...proto.errors import ClusterAuthorizationFailedError, KafkaError, KafkaTimeoutError, error_for
-from .backoff import Backoff
+from .backoff import client_backoff
 from .cluster_client import ClusterClient
 
 _CALL_TIMEOUT_MS: Final = 3000
@@ -29,7 +29,7 @@ async def ask_every_broker(
     :raises KafkaError: a retry would not help
     """
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
-    backoff = Backoff(cluster.random)
+    backoff = client_backoff(cluster.random)
     while True:
         await cluster.refresh()
         broker_ids = list(cluster.cache.brokers)

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import TopicPartition
-from .backoff import Backoff
+from .backoff import client_backoff
 from .cluster_client import ClusterClient
 
 Result = TypeVar("Result")
@@ -19,7 +19,7 @@ async def with_leader(
 ) -> Result:
     """Calls `attempt` with the id of the leader, and again after each retriable error until the timeout."""
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
-    backoff = Backoff(cluster.random)
+    backoff = client_backoff(cluster.random)
     if cluster.cache.leader_of(partition) is None:
         await cluster.refresh((partition.topic,))
     while True:

@@ -10,7 +10,7 @@ from typing import Final
 
 from ...proto.errors import KafkaError
 from ...transport.cancellation import end_tasks
-from .backoff import Backoff
+from .backoff import client_backoff
 from .cluster_client import ClusterClient
 
 logger = logging.getLogger(__name__)
@@ -30,7 +30,7 @@ class MetadataRefresher:
         """
         self._cluster = cluster
         self._on_refreshed = on_refreshed
-        self._backoff = Backoff(cluster.random, initial_ms=_PAUSE_MS)
+        self._backoff = client_backoff(cluster.random, initial_ms=_PAUSE_MS)
         self._urgent = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._closed = False

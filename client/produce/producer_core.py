@@ -28,7 +28,7 @@ from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
 from ...proto.records.codec import NO_HEADERS, RECORD_OVERHEAD_MAX
 from ..arguments import REQUEST_SIZE_MAX
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.fork import inherited_client_error
 from ..network.locks import interrupt_safe
@@ -364,7 +364,7 @@ class ProducerCore:
         :raises KafkaError: a retry would not help
         """
         deadline_ms = self.cluster.clock.monotonic_ms() + timeout_ms
-        backoff = Backoff(self.cluster.random, initial_ms=25)
+        backoff = client_backoff(self.cluster.random, initial_ms=25)
         reason = "no broker has answered yet"
         while not self.knows(topic):
             if self.ends:

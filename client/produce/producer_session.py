@@ -16,7 +16,7 @@ from typing import Final
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
 from ...proto.errors import ErrorCode, KafkaError
 from ...transport.cancellation import end_tasks
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.coordinator import CoordinatorClient
 
 logger = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class ProducerSession:
         await end_tasks(running)
 
     async def _run(self) -> None:
-        backoff = Backoff(self._random)
+        backoff = client_backoff(self._random)
         now_s = asyncio.get_running_loop().time
         while True:
             wait_ms = backoff.next_ms()

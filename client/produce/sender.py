@@ -22,7 +22,7 @@ from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX
 from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
 from ..arguments import REQUEST_SIZE_MAX
-from ..network.backoff import Backoff, wait_after_ms
+from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
@@ -113,7 +113,7 @@ class Sender:
             on_refused=self._fail_unsent,
         )
         self._metadata = MetadataRefresher(cluster, self.wake_here)
-        self._backoff = Backoff(cluster.random, initial_ms=_BROKEN_WAIT_MS)
+        self._backoff = client_backoff(cluster.random, initial_ms=_BROKEN_WAIT_MS)
         self._wait_log = WaitLog(cluster.cache, config.delivery_timeout_ms)
         self._tick: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -400,7 +400,8 @@ class Sender:
             batch.attempts,
             code.name,
         )
-        wait_ms = wait_after_ms(batch.attempts, self._cluster.random, initial_ms=self._config.retry_backoff_ms)
+        backoff = client_backoff(self._cluster.random, initial_ms=self._config.retry_backoff_ms)
+        wait_ms = backoff.pause_after_ms(batch.attempts)
         retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
         if code in _NO_LONGER_LEADER and self._find_leader(queue, response):
             retry_at_ms = 0

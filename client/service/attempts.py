@@ -12,7 +12,7 @@ from ...proto.errors import BadRecordError, KafkaConfigurationError, KafkaError
 from ..consume.consumer_core import ConsumerCore
 from ..consume.group.offset_messages import Offsets
 from ..consume.group.rebalance import InUserCode
-from ..network.backoff import wait_after_ms
+from ..network.backoff import client_backoff
 from ..structs import ConsumerRecord
 from .failures import TOO_LARGE, Fault, Suspect, Suspects, fault_of
 from .options import RunOptions
@@ -150,13 +150,10 @@ class Attempts:
         if is_last:
             suspect.final_error = error
             return
-        suspect.retry_at_ms = self._clock.monotonic_ms() + wait_after_ms(
-            suspect.attempts,
-            self._core.cluster.random,
-            initial_ms=self._options.retry_backoff_ms,
-            max_ms=_PAUSE_MS_MAX,
-            patience=1,
+        backoff = client_backoff(
+            self._core.cluster.random, initial_ms=self._options.retry_backoff_ms, max_ms=_PAUSE_MS_MAX, patience=1
         )
+        suspect.retry_at_ms = self._clock.monotonic_ms() + backoff.pause_after_ms(suspect.attempts)
 
     def _send_dead_letter(self, record: ConsumerRecord, suspect: Suspect) -> InUserCode:
         producer = self._options.producer

@@ -24,7 +24,7 @@ from ..consume.consumer_core import ConsumerCore
 from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.member_state import MemberState
 from ..consume.group.rebalance import InUserCode, OnLoop, Steps
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.locks import interrupt_safe
 from .attempts import Attempts
 from .backlog import Backlog
@@ -70,7 +70,7 @@ class ServiceLoop:
         self._had_auto_commits = group.offsets.auto_commits
         self._backlog = Backlog(core.assignment, {})
         self._attempts = Attempts(core, options)
-        self._outages = Backoff(core.cluster.random, max_ms=_OUTAGE_PAUSE_MS_MAX, patience=1)
+        self._outages = client_backoff(core.cluster.random, max_ms=_OUTAGE_PAUSE_MS_MAX, patience=1)
         self._started_partitions: set[TopicPartition] = set()
         self._is_stopping = False
 

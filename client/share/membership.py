@@ -22,7 +22,7 @@ from ...proto.errors import (
     UnknownServerError,
 )
 from ...transport.cancellation import end_tasks
-from ..network.backoff import Backoff
+from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..structs import BrokerAddress
 from .config import ShareConsumerConfig
@@ -54,7 +54,7 @@ class Membership:
         self._on_joined = on_joined
         self._on_refused = on_refused
         self._cluster = ClusterClient(config)
-        self._backoff = Backoff(self._cluster.random, initial_ms=config.retry_backoff_ms)
+        self._backoff = client_backoff(self._cluster.random, initial_ms=config.retry_backoff_ms)
         self._failed: set[BrokerAddress] = set()  # tried since the last stream that worked
         self._subscribing = asyncio.Lock()
         self._keeper: asyncio.Task[None] | None = None

@@ -21,6 +21,7 @@ from ...proto.clock_pb2 import ClockStamp
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
+from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, raft_channel
 from ...transport.node_network import TCP, NodeNetwork
@@ -204,7 +205,7 @@ class Peer:
             if not self._network.lacks_socket(self._address):
                 break
             await asyncio.sleep(_SOCKET_LOOK_S)
-        wait_ms = 0.0
+        backoff = reconnect_backoff()
         async with raft_channel(self._address, self._network) as channel:
             stub = RaftStub(channel)
             while True:
@@ -223,7 +224,7 @@ class Peer:
                 finally:
                     call.cancel()
                     self._set_connected(False, on_connection)
-                wait_ms = wait_before_next(wait_ms, 1000 * (asyncio.get_running_loop().time() - opened_s))
+                wait_ms = wait_before_next(backoff, 1000 * (asyncio.get_running_loop().time() - opened_s))
                 await asyncio.sleep(wait_ms / 1000)
 
     def _note_refusal(self, error: BaseException) -> None:
@@ -267,14 +268,19 @@ def is_same_quorum(token: str, own_token: str) -> bool:
     return quorum_id == own_quorum_id and (voters == own_voters or not voters or not own_voters)
 
 
-def wait_before_next(last_wait_ms: float, lasted_ms: float) -> float:
+def reconnect_backoff() -> Backoff:
+    """Returns the pauses between the streams to one peer."""
+    return Backoff(_RECONNECT_MS_FIRST, _RECONNECT_MS_MAX)
+
+
+def wait_before_next(backoff: Backoff, lasted_ms: float) -> float:
     """Returns the pause before the next stream.
 
     A peer without a formatted folder accepts each stream and ends it at once.
     """
     if lasted_ms > _RECONNECT_MS_MAX:
-        return _RECONNECT_MS_FIRST
-    return min(max(2 * last_wait_ms, _RECONNECT_MS_FIRST), _RECONNECT_MS_MAX)
+        backoff.reset()
+    return backoff.next_ms()
 
 
 def _brief(error: BaseException) -> str:

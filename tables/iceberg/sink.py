@@ -27,6 +27,7 @@ from ...proto.offset_gaps import OFFSET_GAPS
 from ...proto.refusals import REFUSED_RESOURCE
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
+from ...transport.backoff import Backoff
 from ..connection import Connection, ConnectionArguments
 from ..selection import checked_names
 from ..source import gaps_in, length_of
@@ -222,6 +223,7 @@ class Sink(ConsumerRebalanceListener):
 
     def _retrying(self, action: Callable[[], None], attempts: float) -> None:
         """Calls `action`, and repeats it with growing pauses after failures that may pass."""
+        backoff = Backoff(initial_ms=200, max_ms=6_400)
         for attempt in count(1):
             try:
                 action()
@@ -237,7 +239,7 @@ class Sink(ConsumerRebalanceListener):
                     raise SinkError(problem) from error
                 logger.warning("Trying again after a failure: %s", problem)
                 self._progress.problem = problem
-                time.sleep(0.1 * 2 ** min(attempt, 6))
+                time.sleep(backoff.next_ms() / 1000)
             else:
                 self._progress.problem = None
                 return

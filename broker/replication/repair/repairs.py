@@ -27,6 +27,7 @@ from ....proto.command_pb2 import Command, ReplicaFailedCommand
 from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ....transport.backoff import Backoff
 from ...log.damage import DamagedRange
 from ...log.segments.segment import LOG_SUFFIX, file_name
 from ..problems import ProblemKind
@@ -171,7 +172,7 @@ class Repairs:
         task.add_done_callback(self._on_ended)
 
     async def _run(self, partition: Partition, running: _Running) -> None:
-        retry_ms = _RETRY_MS
+        backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
         while partition.closed is None and partition.log.damage:
             async with running.lock, self._slots:
                 running.wakeup.clear()
@@ -186,9 +187,8 @@ class Repairs:
             if partition.log.damage:
                 await asyncio.sleep(_RETRY_MS / 1000)  # even if the attempt itself has found more
                 with suppress(TimeoutError):
-                    async with asyncio.timeout((retry_ms - _RETRY_MS) / 1000):
+                    async with asyncio.timeout((backoff.next_ms() - _RETRY_MS) / 1000):
                         await running.wakeup.wait()
-                retry_ms = min(2 * retry_ms, _RETRY_MS_MAX)
         del self._running[partition]
         partition.log.damage.save_if_possible()
         self._report(partition, running)

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Hashable, Sequence
+from functools import partial
 from random import Random
 from typing import Final, Generic, Protocol, TypeVar
 
 from ....proto.command_pb2 import Command, CommandResponse
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import BrokerEpoch
+from ....transport.backoff import Backoff, equal_jitter
 
 T = TypeVar("T", bound=Hashable)
 
@@ -58,16 +60,15 @@ class CommandSender(Generic[T]):
 
     async def run(self) -> None:
         """Sends until cancelled."""
-        retry_ms = _RETRY_MS
+        backoff = self._new_backoff()
         while True:
             await self._wake.wait()
             self._wake.clear()
             while self._wanted:
                 if await self._send_some():
-                    retry_ms = _RETRY_MS
+                    backoff.reset()
                 else:
-                    await self._pause(retry_ms)
-                    retry_ms = min(retry_ms * 2, _RETRY_MS_MAX)
+                    await backoff.pause()
 
     async def _send_some(self) -> bool:
         """Sends one command. Returns False if a part of it must be sent again after a pause."""
@@ -98,7 +99,7 @@ class CommandSender(Generic[T]):
 
     async def _submit_until_answered(self, command: Command, broker_epoch: BrokerEpoch) -> CommandResponse | None:
         """Returns the answer; None once this broker has registered again, which makes every attempt void (KIP-903)."""
-        retry_ms = _RETRY_MS
+        backoff = self._new_backoff()
         while True:
             response = await self._submit(command)
             if response.error_code == ErrorCode.NONE:
@@ -109,8 +110,7 @@ class CommandSender(Generic[T]):
             if not error.retriable and error is not ErrorCode.UNKNOWN_SERVER_ERROR:
                 return response
             logger.info("command_unanswered kind=%s error=%s", command.WhichOneof("command"), error.name)
-            await self._pause(retry_ms)
-            retry_ms = min(retry_ms * 2, _RETRY_MS_MAX)
+            await backoff.pause()
 
-    async def _pause(self, milliseconds: int) -> None:
-        await asyncio.sleep(self._random.randint(milliseconds // 2, milliseconds) / 1000)
+    def _new_backoff(self) -> Backoff:
+        return Backoff(_RETRY_MS, _RETRY_MS_MAX, jitter=partial(equal_jitter, self._random))

@@ -10,12 +10,13 @@ import asyncio
 import logging
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from ....cluster.broker import Endpoint
 from ....cluster.invariant import InvariantError
 from ....proto.errors import ErrorCode, NetworkError
 from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....transport.backoff import Backoff, equal_jitter
 from ....transport.cancellation import end_tasks
 from ..rules.replication_quota import ReplicationQuota
 from .follower_session import CREDIT_BYTES, FollowerSession
@@ -108,7 +109,7 @@ class ReplicaFetcher:
             self._ask_again(key)
 
     async def _run(self) -> None:
-        pause_ms = 0
+        backoff = Backoff(_RECONNECT_MS, _RECONNECT_MS_MAX)
         while True:
             try:
                 began = asyncio.get_running_loop().time()
@@ -116,9 +117,9 @@ class ReplicaFetcher:
                     await self._fetch()
                 finally:
                     if asyncio.get_running_loop().time() - began > 1.0:
-                        pause_ms = 0
+                        backoff.reset()
             except NetworkError as error:
-                pause_ms = min(max(pause_ms * 2, _RECONNECT_MS), _RECONNECT_MS_MAX)
+                pause_ms = backoff.next_ms()
                 self._log_broken(str(error), pause_ms)
             except InvariantError as error:
                 self._on_fatal(error)
@@ -126,9 +127,9 @@ class ReplicaFetcher:
             except Exception as error:  # the outermost loop of the task: log it and continue
                 pause_ms = _RECONNECT_MS_MAX
                 logger.exception("replica_fetcher_failed leader=%d error=%r", self.leader_id, error)
-            await asyncio.sleep(self._random.randint(pause_ms // 2, pause_ms) / 1000)
+            await asyncio.sleep(equal_jitter(self._random, pause_ms) / 1000)
 
-    def _log_broken(self, reason: str, pause_ms: int) -> None:
+    def _log_broken(self, reason: str, pause_ms: float) -> None:
         logger.warning(
             "replica_stream_broken leader=%d endpoint=%s partitions=%d error=%s retry_in_ms=%d",
             self.leader_id,
@@ -138,7 +139,7 @@ class ReplicaFetcher:
             pause_ms,
         )
 
-    async def _fetch(self) -> None:
+    async def _fetch(self) -> NoReturn:
         """Fetches over one stream until it breaks.
 
         :raises NetworkError: always, at the end.

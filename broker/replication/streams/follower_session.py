@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from ....proto.errors import CorruptRecordError, KafkaStorageError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
+from ....transport.backoff import equal_jitter
 from ...log.errors import DiskFullError
 from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
@@ -134,9 +135,9 @@ class FollowerSession:
         received: Received,
         level: int = logging.WARNING,
     ) -> None:
-        is_first = not partition.epoch_state.retry_ms
+        is_first = partition.epoch_state.backoff is None
         pause_ms = partition.fetch_failed(first_ms, _BACKOFF_MS_MAX)
-        wait_ms = self._random.randint(pause_ms // 2, pause_ms)
+        wait_ms = equal_jitter(self._random, pause_ms)
         logger.log(
             level if is_first else logging.DEBUG,
             "replica_fetch_failed partition=%s epoch=%s leader=%d error=%s retry_in_ms=%d",

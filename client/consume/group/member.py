@@ -17,7 +17,7 @@ from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocol
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
 from ....transport.cancellation import end_tasks
-from ...network.backoff import Backoff
+from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...strategies.assignors import Assignor
@@ -75,7 +75,7 @@ class GroupMember:
         self._owned = owned
         self._on_wake = on_wake
         self._loop = asyncio.get_running_loop()
-        self._backoff = Backoff(cluster.random)
+        self._backoff = client_backoff(cluster.random)
         self._machine = MemberStateMachine(
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             max_poll_interval_ms=config.max_poll_interval_ms,

@@ -27,7 +27,7 @@ from ....proto.errors import (
 )
 from ....proto.identifiers import TopicPartition
 from ....transport.cancellation import end_tasks
-from ...network.backoff import Backoff
+from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
@@ -351,7 +351,7 @@ class GroupOffsets:
             }
 
     async def _look(self, waiting: dict[TopicPartition, PartitionPosition]) -> None:
-        backoff = Backoff(self._cluster.random)
+        backoff = client_backoff(self._cluster.random)
         committed: dict[TopicPartition, OffsetAndMetadata] = {}
         failure: KafkaError | None = None
         if self._assignment.subscription.is_manual:

@@ -5,21 +5,24 @@ from __future__ import annotations
 import asyncio
 
 from grpc import aio
-from klamm.controller.raft.transport import GrpcRaftTransport, wait_before_next
+from klamm.controller.raft.transport import GrpcRaftTransport, reconnect_backoff, wait_before_next
 from klamm.proto.identifiers import NodeId
 from klamm.proto.raft_pb2 import RaftMessage
 from klamm.proto.raft_pb2_grpc import RaftStub, add_RaftServicer_to_server
 
 
 def test_a_stream_that_lasted_is_reopened_at_once() -> None:
-    assert wait_before_next(1000, lasted_ms=60_000) == wait_before_next(0, lasted_ms=60_000) == 50
+    backoff = reconnect_backoff()
+    assert wait_before_next(backoff, lasted_ms=60_000) == 50
+    for _ in range(10):
+        backoff.count_failure()
+    assert wait_before_next(backoff, lasted_ms=60_000) == 50
 
 
 def test_a_peer_that_ends_each_stream_is_asked_ever_more_seldom() -> None:
-    waits = [0.0]
-    while len(waits) < 8:
-        waits.append(wait_before_next(waits[-1], lasted_ms=3))
-    assert waits[1:] == [50, 100, 200, 400, 800, 1000, 1000]
+    backoff = reconnect_backoff()
+    waits = [wait_before_next(backoff, lasted_ms=3) for _ in range(7)]
+    assert waits == [50, 100, 200, 400, 800, 1000, 1000]
 
 
 def test_a_peer_is_gone_once_more_when_all_that_it_sent_has_come() -> None:
