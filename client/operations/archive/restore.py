@@ -17,8 +17,10 @@ from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicI
 from ..partitions import GapsByPartition
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
+from .restore_target import examine_target
 from .restored import Restored
 from .rights import note_missing_rights, restore_quotas, restore_rights
+from .saved_topic import SavedTopic
 from .settings import restore_cluster_settings, restore_settings
 from .share_groups import restore_share_groups
 from .topic_restore import TopicRestore
@@ -67,14 +69,17 @@ async def restore(
     reading: dict[str, Any] = {"client_id": "klamm-restore", **settings, **READING}
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
         there = {topic.name: topic for topic in await admin.describe_topics()}
-        parts = {topic.name: TopicRestore(archive, topic, admin) for topic in chosen}
-        missing = {name for name in parts if name not in there or await parts[name].is_needed(there[name], consumer)}
+        saved_topics = {topic.name: SavedTopic(archive, topic) for topic in chosen}
+        parts = {}
+        for name, saved in saved_topics.items():
+            state = await examine_target(saved, there.get(name), admin, consumer)
+            parts[name] = TopicRestore(saved, there.get(name), state, admin)
+        missing = {name for name, part in parts.items() if part.is_needed}
         await _check_groups(admin, manifest, missing)
         ladders = await _ladders(admin, manifest, chosen, there)
         checked = [*chosen, *ladders.values()]
-        damage = [
-            (topic, parts[topic.name].damage if topic.name in parts else archive.damage(topic)) for topic in checked
-        ]
+        damage = [(topic, saved_topics[topic.name].damage) for topic in chosen]
+        damage += [(ladder, archive.damage(ladder)) for ladder in ladders.values()]
         restored = Restored(
             incomplete=[topic.name for topic in checked if not topic.is_complete],
             has_old_offsets=any(topic.has_old_offsets for topic in chosen),
@@ -104,13 +109,13 @@ async def restore(
                 on_progress(f"{topic.name}: the replication factor is {factor}, not {topic.replication_factor}: {why}")
             if topic.name in missing:
                 own = {**topic.settings, **(_NO_RETENTION if keep_records else {})}
-                count = await parts[topic.name].run(there.get(topic.name), own, factor)
+                count = await parts[topic.name].run(own, factor)
             if await parts[topic.name].loses_records():
                 restored.expired.append(topic.name)
             restored.topics += 1
             restored.records += count
             on_progress(f"{topic.name}: {count} records")
-        logs = {partition: log for part in parts.values() for partition, log in part.logs.items()}
+        logs = {partition: log for saved in saved_topics.values() for partition, log in saved.offsets.items()}
         gaps = {partition: own for part in parts.values() for partition, own in part.gaps.items()}
         await _restore_groups(admin, manifest, logs, gaps, missing, restored)
         if not topics:
@@ -118,7 +123,7 @@ async def restore(
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
         await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
-            count = await parts[name].send_delayed(ladder, settings)
+            count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
             restored.records += count
             on_progress(f"{name}: {count} scheduled records")
         if with_rights or (is_elsewhere and not topics):  # last, because they would slow the restore down

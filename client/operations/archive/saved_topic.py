@@ -1,0 +1,92 @@
+"""One topic of a backup, as a restore reads it. Nothing here talks to a cluster."""
+
+from __future__ import annotations
+
+import zlib
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from ....proto.copies import RESTORE_PREFIX
+from ....proto.identifiers import TopicPartition
+from ....proto.records.batch import OFFSET_DELTA_MAX, set_offset_and_epoch
+from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
+from .archive import Archive, ArchivedTopic
+from .schema_log import is_schema_log, without_lost_races
+
+
+class SavedTopic:
+    """The records of a topic in a backup. Creating it reads all its files, to find their damage."""
+
+    def __init__(self, archive: Archive, topic: ArchivedTopic) -> None:
+        partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
+        self._topic = topic
+        self.name: Final = topic.name
+        self.topic_id: Final = topic.topic_id
+        self.settings: Final = topic.settings
+        self.has_schemas: Final = is_schema_log(archive, topic)
+        self.files: Final = {partition: archive.partition_of(topic, partition.partition) for partition in partitions}
+        self.offsets: Final = {partition: archive.offsets(topic, partition.partition) for partition in partitions}
+        """The start and the end of each partition."""
+        self.damage: Final = archive.damage(topic)
+
+    @property
+    def source_name(self) -> str:
+        """The value of `klamm.copy.of` during the restore, by which a later run recognizes an unfinished topic.
+
+        It stays the same when the backup grows. It changes after a repair, because records that a restore has skipped
+        cannot be added afterwards.
+        """
+        checksum = zlib.crc32(repr(self.damage).encode(), self._topic.stamp)
+        return f"{RESTORE_PREFIX}{self._topic.folder}/{checksum:08x}"
+
+    @property
+    def compression_type(self) -> str | None:
+        """The codec for the restored records."""
+        setting = self.settings.get("compression.type", "producer")
+        if setting == "producer":
+            # A backup does not know the producers' codecs, and gzip is the only one that all client libraries have.
+            return "gzip"
+        return None if setting == "uncompressed" else setting
+
+    def chunks(self, partition: TopicPartition, *, since: int) -> Iterator[list[DecodedRecord]]:
+        """Yields the records to restore from this offset on, in lists that are never empty."""
+        for stored in self.files[partition].batches(since=since):
+            records = without_lost_races(stored, self._topic) if self.has_schemas else stored
+            if records:
+                yield records
+
+    def encode(self, records: list[DecodedRecord], batch_bytes_max: int) -> bytes:
+        """Returns the records in batches without a producer id. A record that is too large gets a batch of its own."""
+        codec = compression_number(self.compression_type)
+        remaining = deque(records)
+        batches = []
+        while remaining:
+            batches.append(_take_batch(remaining, batch_bytes_max, codec))
+        return b"".join(batches)
+
+    def is_larger_than(self, size_bytes: int) -> bool:
+        """Returns True if the files of any partition have more bytes than this."""
+        return any(files.size_bytes() > size_bytes for files in self.files.values())
+
+    def begins_before(self, timestamp_ms: float) -> bool:
+        """Returns True if the first record of any partition is older than this."""
+        first_records = (next(files.records(), None) for files in self.files.values())
+        return any(record is not None and record.timestamp < timestamp_ms for record in first_records)
+
+
+def _take_batch(records: deque[DecodedRecord], size_bytes_max: int, codec: int) -> bytearray:
+    """Removes as many of the first records as fit into one batch, and returns that batch."""
+    builder = new_builder(size_bytes_max)
+    base_offset = records[0].offset
+    while records:
+        record = records[0]
+        offset_delta = record.offset - base_offset
+        if offset_delta > OFFSET_DELTA_MAX:
+            break
+        if not builder.append(offset_delta, record.timestamp, record.key, record.value, record.headers):
+            break
+        records.popleft()
+    batch = build_batch(builder, codec)
+    set_offset_and_epoch(batch, base_offset, 0)
+    return batch
