@@ -363,7 +363,7 @@ def test_a_backup_in_another_format_is_refused_and_left_as_it_is(
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr("klamm.client.operations.archive.archive.VERSION", VERSION - 1)
-        asyncio.run(back_up(tmp_path, ["drafts"], bootstrap_servers=source))
+        asyncio.run(back_up(tmp_path, ["orders"], bootstrap_servers=source))
     before = contents_of(tmp_path)
 
     for operation in (back_up, restore):

@@ -346,6 +346,7 @@ def test_a_table_in_another_format_is_refused_and_left_as_it_is(lake: Lake) -> N
     table = lake.open()
     add(table)
     table.iceberg.transaction().remove_properties("klamm.format").commit_transaction()
+    table.iceberg.refresh()  # updates the version hint, as a sink does after its commits
     before = contents_of(lake.folder)
     with pytest.raises(SinkError, match="another version"):
         lake.open()
