@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from random import Random
 from typing import Final
 
+from klamm.broker.membership.metadata_store import COPY_FILE
 from klamm.controller.config import ControllerConfig
 from klamm.controller.recovery.folders import survey_controller, write_recovered
 from klamm.controller.recovery.plan import plan_recovery
@@ -12,8 +14,9 @@ from klamm.deploy.node.survey import controller_folder, survey_brokers
 from klamm.proto.recovery_pb2 import Survey
 from simulator.damage.injector import CONTROLLER_FOLDER
 from simulator.oracles.sight import acts_on
-from simulator.worlds.cluster import ClusterWorld
+from simulator.worlds.cluster import BrokerNode, ClusterWorld
 
+_COPY_PATH: Final = f"/simulated/broker/{COPY_FILE}"
 _UNCOMMITTED_MAX: Final = 10
 """A copy may hold this many records that were not committed yet when it was taken."""
 
@@ -56,3 +59,26 @@ def recover(world: ClusterWorld, random: Random) -> None:
     world.damage.journals.clear()
     world.damage.old_copies = {name: files for name, files in world.damage.old_copies.items() if "broker" in name}
     world.damage.on_recovered(plan.state.image)
+
+
+def recover_from_brokers(world: ClusterWorld, random: Random) -> None:
+    """Wipes the disks of all controllers, and starts them again with what the brokers' folders know."""
+    world.damage.is_quorum_lost = True
+    for controller in world.controllers.values():
+        controller.kill()
+        controller.disk.wipe()
+    recover(world, random)
+    for controller in world.controllers.values():
+        controller.start()
+
+
+def metadata_copies(world: ClusterWorld) -> dict[BrokerNode, bytes]:
+    """Returns the copy of the metadata that each broker has on its disk now."""
+    return {broker: broker.disk.contents()[_COPY_PATH] for broker in world.brokers.values()}
+
+
+def recover_from_copies(world: ClusterWorld, copies: Mapping[BrokerNode, bytes]) -> None:
+    """Runs a recovery that forgets all changes of the metadata since `copies` were taken."""
+    for broker, copy in copies.items():
+        broker.disk.overwrite(_COPY_PATH, copy)
+    recover_from_brokers(world, Random(0))

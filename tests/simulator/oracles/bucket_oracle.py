@@ -112,7 +112,10 @@ class BucketOracle(Findings):
             self.seen["leaders behind the bucket"] += 1
         uploaded_in = record.newest[-1].blocks[-1].leader_epoch if record.is_tiered and record.newest else None
         epoch = log.epoch_cache.epoch_for_offset(log.log_end_offset - 1)
-        earlier = self.lineage(key, uploaded_in if epoch is None else epoch)
+        # An empty log continues the newest object, unless a recovery has forgotten later ones.
+        if epoch is None and log.log_end_offset <= record.end_offset:
+            epoch = uploaded_in
+        earlier = self.lineage(key, epoch)
         own = [each for each in earlier if each.header.next_offset <= log.log_end_offset]
         if uploaded_in is not None and _from(self.lineage(key, uploaded_in), record.end_offset - 1)[0] not in own:
             self.report("B2", f"the leader of {partition} lacks offset {record.end_offset - 1} of the bucket")

@@ -13,7 +13,7 @@ from unittest.mock import Mock, patch
 import pytest
 from harness.kafka_handlers import request_of
 from kio.serial import entity_writer
-from klamm.broker.bucket.object_list import read_unlisted_footer
+from klamm.broker.bucket.object_list import ObjectList, read_unlisted_footer
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import DamagedObjectError, Listed
 from klamm.broker.kafka.context import RequestContext
@@ -33,11 +33,10 @@ from klamm.client.operations.verify.cluster import verify
 from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError, KafkaError
 from klamm.proto.problems_pb2 import ProblemKind
 from klamm.proto.records.batch import batches
-from simulator.damage.lost_quorum import recover
+from simulator.damage.lost_quorum import recover, recover_from_brokers
 from simulator.machine.bucket import SimulatedBucket
-from simulator.worlds.tiered_topic import TIERED, T, Tiered, with_topic
+from simulator.worlds.tiered_topic import KEPT, T, Tiered, with_topic
 
-KEPT: Final = {**TIERED, "local.retention.bytes": "-1"}
 EPOCH_POSITION: Final = 12  # of the leader epoch in a batch; the CRC does not cover it
 
 
@@ -245,6 +244,49 @@ def test_the_bucket_never_lacks_a_compacted_record_and_also_the_one_that_replace
         assert it.leader.bucket.record.end_offset >= it.leader.log.compaction.cleaned_to
 
     with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
+
+
+@pytest.mark.rules("B2")
+def test_the_bucket_gets_a_compacted_record_back_if_an_unclean_election_loses_its_successor() -> None:
+    async def scenario(it: Tiered) -> None:
+        world = it.world
+
+        async def write_and_fill_segments(value: bytes, other_keys: range) -> None:
+            async with AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer:
+                await producer.send_and_wait("t", value, key=b"key")
+                for number in other_keys:
+                    await producer.send_and_wait("t", bytes(100), key=b"%d" % number)
+
+        async def bucket_has(value: bytes) -> bool:
+            listed = await ObjectList.load(world.bucket, it.leader.bucket.record, None)
+            return any(value in world.bucket.objects[entry.key] for entry in listed.objects)
+
+        world.bucket.is_down = True  # until compaction has removed the first value
+        await write_and_fill_segments(b"first value", range(20))
+        leader = it.leader_node
+        [follower] = [node for node in world.brokers.values() if node is not leader]
+        shared_end = it.replica(follower).log.log_end_offset
+        follower.kill()
+        await write_and_fill_segments(b"second value", range(20, 30))
+        await world.until(lambda: it.leader.log.compaction.cleaned_to > shared_end, "the log is compacted")
+        world.bucket.is_down = False
+        await world.until(lambda: it.leader.bucket.record.end_offset > shared_end, "the second value is uploaded")
+        assert not await bucket_has(b"first value")
+
+        leader.kill()
+        follower.start()
+        await world.until(lambda: follower.serving and it.replica(follower).leader is not None, "the follower leads")
+        await world.until(lambda: it.leader.bucket.record.end_offset == shared_end, "the bucket follows the new leader")
+        assert await bucket_has(b"first value")
+
+    settings = {
+        "cleanup.policy": "compact",
+        "segment.bytes": "1000",
+        "min.cleanable.dirty.ratio": "0.01",
+        "min.insync.replicas": "1",
+        "unclean.leader.election.enable": "true",
+    }
+    with_topic(scenario, settings, brokers=2)
 
 
 def test_a_small_disk_warns_of_its_backlog_at_once_also_on_a_follower() -> None:
@@ -476,7 +518,7 @@ def test_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebody_
 @pytest.mark.parametrize("deleted_by", ["retention", "trim"])
 def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(deleted_by: str) -> None:
     async def scenario(it: Tiered) -> None:
-        world, controller = it.world, it.world.controllers[1]
+        world = it.world
         await it.write(30)
         uploaded_below = it.leader.bucket.record.end_offset
         with patch("klamm.broker.membership.metadata_store.COPY_PAUSE_S", 1_000):
@@ -490,11 +532,7 @@ def test_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(d
         start_offset = it.leader.log.log_start_offset
         assert start_offset > uploaded_below
 
-        world.damage.is_quorum_lost = True
-        controller.kill()
-        controller.disk.wipe()
-        recover(world, Random(0))
-        controller.start()
+        recover_from_brokers(world, Random(0))
         world.bucket.is_down = False
         await asyncio.sleep(60)
 

@@ -24,7 +24,7 @@ from klamm.cluster.image import PartitionImage
 from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
-from simulator.damage.lost_quorum import recover
+from simulator.damage.lost_quorum import recover_from_brokers
 from simulator.oracles.breach import Breach, Rule
 from simulator.oracles.bucket_oracle import BucketOracle
 from simulator.oracles.hooks import Hooks
@@ -107,8 +107,9 @@ class BucketWorld:
     def servers(self) -> Any:
         return {"bootstrap_servers": self.world.bootstrap_servers}
 
-    async def play(self) -> None:
-        world, random = self.world, self.random
+    async def start(self) -> None:
+        """Starts the nodes, and waits until the brokers serve."""
+        world = self.world
         world.broker_properties |= _BROKER_SETTINGS
         world.broker_properties["remote.log.backup.retention.ms"] = "100000" if self.recovers else "500"
         world.damage.on_recovered = lambda image: setattr(self.oracle, "image", image)
@@ -117,6 +118,11 @@ class BucketWorld:
         world.transcript.note(f"replicas={self.replicas} min_isr={self.min_isr} lossy={self.is_lossy} {self.local}")
         world.start()
         await world.until(lambda: all(each.serving for each in world.brokers.values()), "the brokers serve")
+
+    async def play(self) -> None:
+        world = self.world
+        random = self.random
+        await self.start()
         await self.as_client(create_topics(world.bootstrap_servers, [self.new_topic(each) for each in TOPICS[2:]]))
         self.bucket.late_s = 3
         self.bucket.misbehave()
@@ -392,11 +398,7 @@ class BucketWorld:
 
     async def recover(self) -> None:
         """The brokers' copies of the metadata may lack the last commits."""
-        self.world.damage.is_quorum_lost, controller = True, self.world.controllers[1]
-        controller.kill()
-        controller.disk.wipe()
-        recover(self.world, self.random)
-        controller.start()
+        recover_from_brokers(self.world, self.random)
 
     async def recreate(self) -> None:
         topic = self.random.choice(TOPICS[2:])

@@ -17,6 +17,7 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
 
 T: Final = TopicPartition("t", 0)
 TIERED: Final = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
+KEPT: Final = {**TIERED, "local.retention.bytes": "-1"}  # the disk keeps all records too
 BUCKET: Final = {"remote.log.storage.url": "file:///bucket", "log.retention.check.interval.ms": "1000"}
 
 

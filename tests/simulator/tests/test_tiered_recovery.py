@@ -1,0 +1,81 @@
+"""After `klamm recover`, the metadata may know less than the bucket has, until the leader has listed its objects."""
+
+from __future__ import annotations
+
+import pytest
+from klamm.proto.errors import KafkaTimeoutError
+from klamm.proto.problems_pb2 import ProblemKind
+from simulator.damage.lost_quorum import metadata_copies, recover_from_copies
+from simulator.worlds.tiered_topic import KEPT, TIERED, T, Tiered, with_topic
+
+NOT_TIERED = {"segment.bytes": "1000"}
+
+
+async def forget_uploads(it: Tiered, new_settings: dict[str, str] | None = None) -> None:
+    """Writes 30 records with two producers. A recovery then forgets `new_settings` and the uploads of the last 20.
+
+    The bucket stays down, so the leader cannot find the forgotten objects yet.
+    """
+    await it.write(10)
+    old_copies = metadata_copies(it.world)
+    if new_settings:
+        await it.configure(dict(new_settings))
+    await it.write(20)
+    replica = it.leader
+    uploaded_below = replica.bucket.record.end_offset
+    it.world.bucket.is_down = True
+    recover_from_copies(it.world, old_copies)
+    await it.world.until(lambda: replica.bucket.record.end_offset < uploaded_below, "the broker has the old metadata")
+    await it.world.until(lambda: replica.leader is not None, "the broker leads again")
+
+
+@pytest.mark.rules("B11")
+def test_forgotten_uploads_are_reported_as_behind_and_not_as_lost() -> None:
+    async def scenario(it: Tiered) -> None:
+        await forget_uploads(it)
+        assert it.leader.bucket.record.end_offset < it.leader.log.log_start_offset
+        await it.world.until(lambda: ProblemKind.UPLOADS_BEHIND in it.problems(), "the status shows the outage")
+        assert ProblemKind.BUCKET_DAMAGED not in it.problems()
+
+        it.world.bucket.is_down = False
+        await it.world.until(lambda: not it.problems(), "the objects are found")
+        assert await it.read() == list(range(30))
+
+    with_topic(scenario, brokers=1)
+
+
+@pytest.mark.rules("17")
+@pytest.mark.parametrize("forgets_tiering", [False, True])
+def test_a_new_replica_knows_the_producers_of_forgotten_uploads(forgets_tiering: bool) -> None:
+    async def scenario(it: Tiered) -> None:
+        await forget_uploads(it, TIERED if forgets_tiering else None)
+        leader = it.leader
+        assert leader.bucket.record.end_offset < leader.log.log_start_offset
+
+        node = it.world.add_broker()
+        node.start()
+        await it.world.until(lambda: node.serving, "the new broker serves")
+        await it.admin.alter_partition_reassignments({T: [1, node.broker_id]})
+        await it.world.until(lambda: leader.replication_factor == 2, "the new replica is in sync")
+        producers = it.replica(node).log.producer_states
+        assert len(producers) == 2
+        assert producers.encode() == leader.log.producer_states.encode()
+
+    with_topic(scenario, NOT_TIERED if forgets_tiering else TIERED, brokers=1)
+
+
+@pytest.mark.rules("B5")
+def test_no_records_are_deleted_while_it_is_unknown_whether_their_topic_is_tiered() -> None:
+    async def scenario(it: Tiered) -> None:
+        await forget_uploads(it, KEPT)
+        assert not it.leader.config.tiered
+        with pytest.raises(KafkaTimeoutError):  # it would leave a gap between the objects and the disk
+            await it.admin.delete_records({T: 29}, timeout_ms=3_000)
+        assert it.leader.log.log_start_offset == 0
+
+        it.world.bucket.is_down = False
+        await it.configure({**KEPT, "retention.ms": "-1"})
+        await it.admin.delete_records({T: 29})
+        assert await it.read() == [29]
+
+    with_topic(scenario, NOT_TIERED, brokers=1)
