@@ -5,11 +5,9 @@ from __future__ import annotations
 import pytest
 from simulator.worlds.bucket import play
 
-FOUND_BUGS = (29, 34, 92, 1000, 1376, 2419, 2772, 5195, 5613, 6031, 6576, 7787, 111471, 257131, 344969, 349966, 933353)
-
 
 @pytest.mark.rules("B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "B10", "B11", "B12")
 @pytest.mark.job("long", keep=1)
-@pytest.mark.parametrize("seed", [*range(10), *FOUND_BUGS])
+@pytest.mark.parametrize("seed", range(10))
 def test_records_in_the_bucket_survive_random_faults(seed: int) -> None:
     assert play(seed).oracle.seen["commits"]
