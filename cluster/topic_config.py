@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
 from functools import lru_cache
+from textwrap import shorten
 from typing import Final, cast
 
 from ..proto.copies import COPY_OF, TOPIC_IDS
@@ -558,7 +559,7 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        # A list of all keys would make the message longer with each new setting.
-        nearest = get_close_matches(key[:20], names, n=5, cutoff=0)  # long keys are slow to compare
-        help_text = f"the most similar keys are {', '.join(nearest)}"
+        usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, OFFSET_GAPS)]
+        # Without a limit, the message would grow with each new setting.
+        help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"
