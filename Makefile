@@ -121,7 +121,7 @@ check-style: dev
 
 check-layers: dev
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py
+	$(BIN)/python -m pytest --quiet --job lint
 
 check-platforms: dev
 	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli

@@ -207,6 +207,7 @@ def mutants(job: Job) -> None:
 @job_in("search")
 def holes(job: Job) -> None:
     """Reopens each security hole, and checks that its test fails."""
+    job.install("helm", "ip", "kcat")
     job.python("-m campaigns.holes")
 
 
@@ -219,6 +220,7 @@ def compiled(job: Job) -> None:
     job.require("cc")
     job.run("make --silent dev")
     job.run("COMPILED_COPY=build/compiled .venv/bin/python -m pytest tests/docs/readme/compiled_install.py")
+    job.python("tests/packaging/builds/run_compiled.py --no-build --job compiled")
     job.python("tests/packaging/builds/run_compiled.py --no-build --short")
     job.python("tests/packaging/builds/run_compiled.py --no-build --module campaigns.fuzz --frames 30000")
 

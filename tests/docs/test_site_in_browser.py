@@ -12,14 +12,13 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import pytest
 from harness.repository import ROOT
-
-playwright = pytest.importorskip("playwright.sync_api")
-pytest.importorskip("mkdocs", reason="`make docs` installs it")
+from playwright import sync_api as playwright
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
@@ -46,6 +45,7 @@ DIAGRAMS_ARE_DRAWN = """() => [...document.querySelectorAll(".mermaid")]
 pytestmark = [
     pytest.mark.job("site"),
     pytest.mark.timeout(900),
+    pytest.mark.skipif(find_spec("mkdocs") is None, reason="`make docs` installs MkDocs"),
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
 ]
 

@@ -15,8 +15,14 @@ import pytest
 
 JOB_OF_FOLDER: Final = {
     "smoke": "quick",
-    "unit": "quick",
-    "unit/tables": "slow",  # it needs pyarrow, which `make test` does not install
+    "unit": "slow",
+    "unit/broker": "quick",
+    "unit/client": "quick",
+    "unit/cluster": "quick",
+    "unit/controller": "quick",
+    "unit/deploy": "quick",
+    "unit/proto": "quick",
+    "unit/transport": "quick",
     "docs": "slow",
     "docs/readme": "readme",
     "harness": "slow",
@@ -40,7 +46,7 @@ JOB_OF_FOLDER: Final = {
 }
 """The folders are below tests/. The innermost one that contains a file decides."""
 
-JOBS_WITHOUT_A_FOLDER: Final = ("main-paths", "long", "java", "site")
+JOBS_WITHOUT_A_FOLDER: Final = ("lint", "main-paths", "long", "compiled", "java", "site")
 JOBS: Final = sorted({*JOB_OF_FOLDER.values(), *JOBS_WITHOUT_A_FOLDER})
 
 _CASE_NUMBER: Final = pytest.StashKey[int]()

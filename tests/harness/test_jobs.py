@@ -11,7 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from harness.jobs import JOBS
+from harness.jobs import JOB_OF_FOLDER, JOBS
 from harness.repository import ROOT
 
 MARKED_TESTS = """
@@ -84,8 +84,8 @@ def test_the_closest_mark_decides_or_else_the_folder(tmp_path: Path, job: str, e
     ("file", "mark"),
     [
         pytest.param("integration/test_lost.py", "", id="in no area"),
-        pytest.param("unit/test_lost.py", '@pytest.mark.job("sloww")', id="misspelled"),
-        pytest.param("unit/test_lost.py", "@pytest.mark.job(NAME)", id="not written out"),
+        pytest.param("smoke/test_lost.py", '@pytest.mark.job("sloww")', id="misspelled"),
+        pytest.param("smoke/test_lost.py", "@pytest.mark.job(NAME)", id="not written out"),
     ],
 )
 def test_a_test_that_no_job_would_run_is_an_error(tmp_path: Path, file: str, mark: str) -> None:
@@ -115,7 +115,6 @@ def test_a_run_continues_after_a_failure_and_ends_with_a_summary(tmp_path: Path)
 
 def test_no_quick_test_skips_itself_without_a_package() -> None:
     """CI runs the quick tests with only the extra `test`, so such a test might never run."""
-    files = [file for folder in ("smoke", "unit") for file in (ROOT / "tests" / folder).rglob("*.py")]
-    skipping = [file for file in files if "importorskip" in file.read_text(encoding="utf-8")]
-    names = {file.name for file in skipping if not file.is_relative_to(ROOT / "tests/unit/tables")}
-    assert names == {"test_protobuf_texts.py"}  # only in a test of the job `slow`
+    folders = [ROOT / "tests" / folder for folder, job in JOB_OF_FOLDER.items() if job == "quick"]
+    files = [file for folder in folders for file in folder.rglob("*.py")]
+    assert [file for file in files if "importorskip" in file.read_text(encoding="utf-8")] == []

@@ -16,7 +16,7 @@ from klamm.proto.build_info import IS_COMPILED
 
 MYPYC_MARK = "__mypyc_attrs__"
 
-pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="nothing is compiled here")
+pytestmark = [pytest.mark.job("compiled"), pytest.mark.skipif(not IS_COMPILED, reason="nothing is compiled here")]
 
 
 def classes() -> Iterator[type]:

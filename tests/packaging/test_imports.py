@@ -10,6 +10,8 @@ import grimp
 import pytest
 from harness.repository import PACKAGES, ROOT
 
+pytestmark = pytest.mark.job("lint")
+
 IMPURE = ("asyncio", "grpc", "os", "pathlib", "pysyncobj", "random", "socket", "threading", "time")
 IMPORT_STATEMENT = re.compile(r"^ *(?:from \S+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
 

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 import pytest
 from harness.repository import PACKAGES, ROOT
 
+pytestmark = pytest.mark.job("lint")
+
 VAGUE_NAMES = {"each", "found"}
 FIELD = re.compile(r":(raises|param|returns?)\b")
 FIELD_LINE = re.compile(r":(raises [\w., ]+|param \w+|returns?): \S")

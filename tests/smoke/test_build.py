@@ -17,6 +17,7 @@ def test_the_tests_the_command_and_all_nodes_run_the_expected_build() -> None:
     check(BUILD)
 
 
+@pytest.mark.job("compiled")
 @pytest.mark.skipif("EXPECTED_BUILD" not in os.environ, reason="only run_compiled.py expects a build")
 @pytest.mark.parametrize("program", ["klamm.broker", "klamm.controller", "klamm.deploy.node"])
 def test_so_does_a_node_with_another_folder_and_no_variables(program: str, tmp_path: Path) -> None:

@@ -64,6 +64,7 @@ def test_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, 
     assert b"afterwards" in values(klamm)
 
 
+@pytest.mark.job("main-paths")
 @pytest.mark.rules("D5")
 def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
     queue, audit = klamm.queue("mailers", "mails", attempts=3, backoff_s=600), klamm.queue("audit", "mails")

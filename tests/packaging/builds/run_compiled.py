@@ -21,7 +21,6 @@ TESTS: Final = ("tests/unit", "tests/smoke", "tests/integration", "tests/contrac
 SHORT_TESTS: Final = (
     "tests/smoke/test_build.py",
     "tests/integration/sdk/test_client.py",
-    "tests/packaging/test_compiled_classes.py",
     "tests/unit/client",
     "tests/unit/proto",
     "tests/unit/tables/formats/test_avro.py",
@@ -33,7 +32,7 @@ SHORT_TESTS: Final = (
     "tests/unit/broker/coordination",
     "tests/unit/broker/groups/share/test_stored_state.py",
 )
-_WORKERS: Final = "-n 4 --dist loadfile --no-loadscope-reorder --max-worker-restart 0"
+_WORKERS: Final = "-n 3 --dist loadfile --no-loadscope-reorder --max-worker-restart 0"
 
 
 def main() -> None:

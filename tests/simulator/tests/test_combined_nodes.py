@@ -88,6 +88,7 @@ async def _create(world: ClusterWorld, nodes: list[Combined], topic: str) -> Non
     creation.result()
 
 
+@pytest.mark.job("long", keep=2)
 @pytest.mark.parametrize("seed", range(12))
 def test_all_are_stopped_and_each_hands_over(seed: int) -> None:
     async def main(world: ClusterWorld) -> None:

@@ -180,6 +180,7 @@ async def _in_the_end(world: World, clients: list[Client]) -> None:
         assert under_test.failures == []
 
 
+@pytest.mark.job("long", keep=3)
 @pytest.mark.rules("21")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_an_acked_commit_is_seen_by_every_later_coordinator_under_random_faults(seed: int) -> None:

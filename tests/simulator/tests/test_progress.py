@@ -147,6 +147,7 @@ def test_a_hand_over_that_fails_is_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 31, text)
 
 
+@pytest.mark.job("tools", keep=1)
 @pytest.mark.rules("32")
 @by_text(
     ("no controller is active", Bug(RaftMessages, "_on_request_vote", returns(None), ("kill_active",))),
@@ -157,6 +158,7 @@ def test_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 32, text)
 
 
+@pytest.mark.job("tools", keep=1)
 @pytest.mark.rules("33")
 @by_text(
     ("not fenced", Bug(BrokerSessions, "_why_dead", returns(None), ("kill_broker",))),
@@ -170,6 +172,7 @@ def test_partitions_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 33, text)
 
 
+@pytest.mark.job("tools", keep=1)
 @pytest.mark.rules("34")
 @by_text(
     ("has no coordinator", Bug(loader, "_load", hangs)),
@@ -180,6 +183,7 @@ def test_groups_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 34, text)
 
 
+@pytest.mark.job("tools", keep=1)
 @pytest.mark.rules("35")
 @by_text(
     ("stays Ongoing", Bug(Transaction, "_ends_ms", returns(10**12))),

@@ -16,6 +16,7 @@ from simulator.worlds.recovery import Cluster, play, put_back, run
 SEEDS = range(int(os.environ.get("KLAMM_SEEDS", "4")))
 
 
+@pytest.mark.job("long", keep=2)
 @pytest.mark.rules("43")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_record_is_lost_whatever_is_left_of_the_controllers(seed: int) -> None:

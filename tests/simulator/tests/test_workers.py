@@ -65,6 +65,7 @@ class RunWithWorkers(Run):
         assert len(machines) >= 2, f"rule 30: offset {offset} of {partition} is acked, and only on {machines}"
 
 
+@pytest.mark.job("long", keep=2)
 @pytest.mark.rules("30")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_an_acked_record_is_on_two_machines_while_partitions_move_between_workers(seed: int) -> None:

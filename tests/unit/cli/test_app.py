@@ -188,7 +188,6 @@ def test_an_os_error_is_one_line(klamm: Klamm, command: str) -> None:
     assert done.errors.count("\n") == 1
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("command", ["up", "down", "clean --yes"])
 def test_nodes_whose_folder_was_removed_are_found(klamm: Klamm, command: str) -> None:
     """Otherwise they would write into the folder of a new cluster."""
@@ -350,7 +349,6 @@ def test_status_tells_scripts_whether_the_cluster_is_healthy(
         assert done.output.endswith("\nThe cluster is healthy.\n") is (code == 0)
 
 
-@pytest.mark.job("slow")
 def test_status_of_any_cluster(klamm: Klamm) -> None:
     async def start() -> FakeCluster:
         cluster = await FakeCluster().start()
@@ -441,7 +439,6 @@ def test_a_console_whose_port_is_in_use() -> None:
             listen("127.0.0.1", port)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     monkeypatch.setenv("_KLAMM_COMPLETE", f"complete_{shell}")
@@ -457,7 +454,6 @@ def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -
 # --- a damaged controller ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.job("slow")
 def test_the_recommended_command_readmits_a_damaged_controller(klamm: Klamm) -> None:
     """Runs the command that the controller's own error message recommends."""
     cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))

@@ -14,8 +14,6 @@ from klamm.cluster.features import FIRST_METADATA_VERSION
 from klamm.cluster.records import cluster_record
 from klamm.proto.rounds_pb2 import RestorePlan, Round
 
-pytestmark = pytest.mark.job("slow")
-
 
 @pytest.mark.parametrize("option", ["--at", "--broker"])
 def test_a_wrong_value_is_named_and_leaves_no_cluster(option: str, tmp_path: Path) -> None:

@@ -10,8 +10,6 @@ from klamm.cluster.settings.node_network_keys import network_with_certificates
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import NodeRole
 
-pytestmark = pytest.mark.job("slow")
-
 
 def certs(folder: Path, *arguments: str, code: int = 0) -> str:
     done = run_klamm("certs", *arguments, folder=folder, environment={"COLUMNS": "80"})

@@ -80,7 +80,6 @@ def test_one_partition_is_singular(cluster: FakeCluster) -> None:
     assert "with 1 partition and" in klamm("topics", "create", "new", "-p", "1", cluster=cluster).output
 
 
-@pytest.mark.job("slow")
 def test_produce_says_once_why_it_waits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wait_log, "_PATIENCE_MS", 0)
     fault = ProduceFault(error=ErrorCode.NOT_ENOUGH_REPLICAS, times=10**6)
@@ -115,21 +114,18 @@ def test_produce_does_not_create_a_likely_typo_unasked(cluster: FakeCluster, typ
     assert list(cluster.topics) == ["orders"]
 
 
-@pytest.mark.job("slow")
 def test_produce_creates_topics_whose_names_differ_on_purpose(cluster: FakeCluster) -> None:
     cluster.auto_create = True
     for name in ("orders-eu", "orders-us", "orders.dlq", "day-30", "day-31"):
         assert klamm("produce", name, cluster=cluster, stdin=b"x\n").exit_code == 0, name
 
 
-@pytest.mark.job("slow")
 def test_produce_creates_a_topic_on_request_even_if_the_cluster_would_not(cluster: FakeCluster) -> None:
     for _ in range(2):
         assert klamm("produce", "ordres", "--create-topic", cluster=cluster, stdin=b"x\n").exit_code == 0
     assert klamm("consume", "ordres", "-b", "-e", cluster=cluster).stdout == "x\nx\n"
 
 
-@pytest.mark.job("slow")
 def test_produce_asks_about_a_likely_typo_on_a_terminal(cluster: FakeCluster) -> None:
     def typed(keys: bytes) -> int:
         keyboard, terminal = os.openpty()
@@ -147,7 +143,6 @@ def test_produce_asks_about_a_likely_typo_on_a_terminal(cluster: FakeCluster) ->
     assert klamm("consume", "ordres", "-b", "-e", cluster=cluster).stdout == "tea\n"
 
 
-@pytest.mark.job("slow")
 def test_produce_gives_every_record_one_key(cluster: FakeCluster) -> None:
     assert klamm("produce", "orders", "--key", "ann", cluster=cluster, stdin=b"a:1\nb\n").exit_code == 0
     lines = klamm("consume", "orders", "-o", "json", "-o", ":end", cluster=cluster).stdout.splitlines()
@@ -185,7 +180,6 @@ def test_offsets_of_a_topic_and_of_a_group(cluster: FakeCluster) -> None:
     assert deleted.stdout == f"Deleted the offsets of group readers for 1 partition on {where}.\n", deleted.stderr
 
 
-@pytest.mark.job("slow")
 def test_a_group_reads_several_topics_and_commits_only_what_it_has_printed(cluster: FakeCluster) -> None:
     klamm("topics", "create", "offers", "-p", "1", cluster=cluster)
     for topic in ("orders", "offers"):
@@ -206,7 +200,6 @@ def test_headers_may_repeat_and_separators_be_anything(cluster: FakeCluster) -> 
     assert refused.exit_code == 2 and "--key-separator" in refused.stderr
 
 
-@pytest.mark.job("slow")
 def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"".join(b"%d\n" % number for number in range(20)))
@@ -218,7 +211,6 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
     assert len(klamm(*arguments, "-t", "0", cluster=cluster).stdout.split()) == 20
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "message"),
     [

@@ -30,7 +30,6 @@ def commands(group: Any = ROOT, above: str = "") -> Iterator[tuple[str, Any]]:
         yield from commands(command, f"{above}{name} ") if isinstance(command, Commands) else [(above + name, command)]
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
@@ -58,7 +57,6 @@ def test_two_spellings_mean_the_same(typed: str, meant: str) -> None:
     assert parsed(typed) == parsed(meant)
 
 
-@pytest.mark.job("slow")
 def test_other_meanings_of_these_words_are_kept() -> None:
     assert parsed("consume a --output json.csv")[1]["output"] is not None
     assert parsed("up --brokers 2")[1]["brokers"] == 2
@@ -66,7 +64,6 @@ def test_other_meanings_of_these_words_are_kept() -> None:
     assert list(parsed("topics delete ls topic")[1]["names"]) == ["ls", "topic"]
 
 
-@pytest.mark.job("slow")
 def test_every_command_with_json_output_or_servers_takes_the_other_spelling() -> None:
     for name, command in commands():
         options = {option for each in command.params for option in each.opts}
@@ -80,7 +77,6 @@ def test_version_is_also_a_command() -> None:
     assert run_klamm("version", is_known=True).stdout == run_klamm("--version", is_known=True).stdout != ""
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("words", [(), ("topics",)])
 def test_help_is_also_a_command(words: tuple[str, ...]) -> None:
     assert run_klamm("help", *words, is_known=True).stdout == run_klamm(*words, "--help", is_known=True).stdout != ""

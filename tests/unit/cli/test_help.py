@@ -11,8 +11,6 @@ from harness.klamm_command import run_klamm
 from klamm.cli.app import COMMANDS, SECTIONS
 from klamm.cli.commands import Commands, LazyCommand
 
-pytestmark = pytest.mark.job("slow")
-
 
 def test_help_imports_nothing_heavy() -> None:
     program = (

@@ -3,8 +3,6 @@
 import pytest
 from harness.klamm_command import run_klamm
 
-pytestmark = pytest.mark.job("slow")
-
 
 def error_of(line: str) -> str:
     refused = run_klamm(*line.split(), is_known=True)

@@ -9,8 +9,6 @@ from harness.klamm_command import run_klamm
 from klamm.cli import logs as logs_module
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 
-pytestmark = pytest.mark.job("slow")
-
 
 def write(process: str, *lines: tuple[int | None, str], mode: str = "a") -> None:
     """Each line has the second at which it was logged, or None."""

@@ -10,7 +10,6 @@ from harness.samples import sample
 from klamm.proto.install_advice import IMAGE_MARKER
 
 
-@pytest.mark.job("slow")
 def test_the_sink_advises_pip_or_a_derived_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pyiceberg.catalog", None)
     command = ("sink", "orders", "lake", "--bootstrap-servers", "localhost:1")

@@ -54,7 +54,6 @@ def test_wrong_usage_is_explained(arguments: str, message: str) -> None:
     assert message in done.stderr
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("command", "text", "code", "message"),
     [

@@ -213,7 +213,6 @@ def test_a_password_that_would_cross_the_network_unencrypted_gets_a_warning(opti
     assert (code, "can read your password" in said) == (0, warns)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.usefixtures("local")
 def test_the_folder_variable_hides_the_usual_folder_from_all_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a suite under `klamm run` would delete the topics of the project's own cluster."""

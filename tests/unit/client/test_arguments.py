@@ -56,7 +56,7 @@ def test_constructors_declare_the_fields_of_their_config(
         assert get_type_hints(getattr(client, kind).__init__)["arguments"] == unpacked
 
 
-@pytest.mark.job("slow")
+@pytest.mark.job("sdk")
 def test_mypy_finds_misspelt_arguments_and_wrong_types(tmp_path: Path) -> None:
     (tmp_path / "klamm").symlink_to(Path(client.__file__).parents[1])
     (tmp_path / "program.py").write_text(PROGRAM)

@@ -18,7 +18,6 @@ from starlette.exceptions import HTTPException
 
 
 @pytest.mark.buffers("console_readers")
-@pytest.mark.job("slow")
 def test_a_user_has_only_so_many_searches_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     async def connected(_: object) -> None: ...
 

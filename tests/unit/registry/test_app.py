@@ -324,7 +324,6 @@ def test_json_is_normalized_and_lenient_on_request(api: RegistryApi) -> None:
     assert api.register("a", wider, schemaType="JSON") == (2, 2)
 
 
-@pytest.mark.job("slow")
 def test_protobuf_is_found_as_source_and_as_descriptor(api: RegistryApi) -> None:
     api.register("a", 'syntax = "proto3"; message M { N n = 2; int32 a = 1; } message N {}', schemaType="PROTOBUF")
     for form in ("", "serialized"):

@@ -171,7 +171,6 @@ def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
 
 
 @pytest.mark.buffers("http_responses")
-@pytest.mark.job("slow")
 def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> None:
     body = bytes(16 << 20)
 

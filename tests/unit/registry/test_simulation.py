@@ -29,8 +29,6 @@ from klamm.registry.subjects import split
 from klamm.registry.version import Content
 from klamm.schemas.schema import Forms
 
-pytestmark = pytest.mark.job("slow")
-
 SEEDS = int(os.environ.get("REGISTRY_SEEDS", "3"))
 SUBJECTS = ("a", "b", ":.other:c", ":.other:d")
 STEPS = 40

@@ -11,8 +11,6 @@ from klamm.schemas.export import export_registry
 from klamm.schemas.importing import copy_registry, import_registry
 from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
 
-pytestmark = pytest.mark.job("slow")
-
 V1, V2 = record(id="int"), record(id="int", note=("string", ""))
 TO_ADDRESS = [{"name": "Address", "subject": "address", "version": 1}]
 

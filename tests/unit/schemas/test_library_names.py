@@ -7,8 +7,6 @@ from importlib import import_module
 import pytest
 from harness.repository import ROOT
 
-pytestmark = pytest.mark.job("slow")
-
 
 def test_fastavro_reads_and_writes_single_values() -> None:
     from fastavro.io.binary_decoder import BinaryDecoder

@@ -90,7 +90,6 @@ def test_a_type_that_nothing_defines_is_refused(given: Schema, error: str) -> No
         protobuf.check(given)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("body", "value"),
     [

@@ -114,7 +114,6 @@ def test_values_that_do_not_fit(value: Any, error: str) -> None:
     assert str(raised.value) == error
 
 
-@pytest.mark.job("slow")
 @settings(max_examples=50, deadline=None)
 @given(st.lists(st.sampled_from([0, 1, 2, 3, 8, 10, 11, 18, 26, 34, 42, 58, 66, 74, 82, 255]), max_size=10).map(bytes))
 def test_any_bytes_are_refused_or_can_be_written_again(data: bytes) -> None:

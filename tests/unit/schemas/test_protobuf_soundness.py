@@ -12,14 +12,11 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-import pytest
 from google.protobuf.message_factory import GetMessageClass
 from klamm.schemas.protobuf import compare
 from klamm.schemas.protobuf.descriptors import is_map, is_repeated, is_required, messages_of, scalar_name
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import Direction, Import, InvalidSchemaError, Schema, SchemaType
-
-pytestmark = pytest.mark.job("slow")
 
 PAIRS = int(os.environ.get("KLAMM_SCHEMA_EXAMPLES", "40"))
 SIGNED_32, SIGNED_64 = [0, 2, -1, 2**31 - 1, -(2**31)], [0, 2, -1, 2**63 - 1, -(2**63)]

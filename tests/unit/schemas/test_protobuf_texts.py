@@ -203,7 +203,6 @@ def assert_nothing_is_lost(text: str, imports: dict[str, str]) -> None:
     assert from_descriptor.normalized == check(schema(forms.normalized, imports)).normalized == forms.normalized
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", SAMPLES)
 def test_a_text_in_the_usual_layout_is_stored_as_it_is(name: str) -> None:
     assert check(schema(f"// a comment\n{SAMPLES[name]}")).stored == SAMPLES[name]
@@ -220,7 +219,6 @@ def real_files() -> list[tuple[Path, Path]]:
     return [each for each in found if "KLAMM_SCHEMA_EXAMPLES" in os.environ or each[1].name in some]
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(("root", "path"), real_files(), ids=lambda path: path.name)
 def test_real_files_lose_nothing(root: Path, path: Path, tmp_path: Path) -> None:
     folders = [f"-I{root}", f"-Iklamm/proto={root}", f"-I{STANDARD}"]
@@ -257,7 +255,6 @@ def test_a_descriptor_may_leave_out_labels_and_the_kinds_of_types() -> None:
     assert check(schema(encoded(sparse))).stored == 'syntax = "proto3";\npackage p;\n\nmessage A {\n  .p.A a = 1;\n}\n'
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("name", ["meta", "type.decimal", "type.variant"])
 def test_confluents_files_are_those_of_its_client(name: str) -> None:
     module = pytest.importorskip(f"confluent_kafka.schema_registry.confluent.{name}_pb2")
@@ -312,7 +309,6 @@ def test_errors_say_where_and_why(text: str, imports: dict[str, str], error: str
         check(schema(text, imports))
 
 
-@pytest.mark.job("slow")
 def test_descriptors_are_decoded_without_the_compiler() -> None:
     text = render(schema(PROTO3), "serialized")
     script = f"""

@@ -32,8 +32,6 @@ from klamm.schemas.schema import InvalidSchemaError, Schema, SchemaType
 from klamm.schemas.wire_format import frame
 from klamm.tables.decoding import Decoder
 
-pytestmark = pytest.mark.job("slow")
-
 URL = "http://registry"
 SETTINGS = RegistrySettings(url=URL)
 SUBJECT = "orders-value"

@@ -21,8 +21,6 @@ from klamm.tables import InvalidRecordError, InvalidSchemaError, RegistryError
 from klamm.tables.decoding import Decoder
 from klamm.tables.raw import from_lists
 
-pytestmark = pytest.mark.job("slow")
-
 V1, V2 = record(id="int"), record(id="long", note=("string", ""))
 OWN = ["_partition", "_offset", "_timestamp", "_key", "_headers", "_deleted", "_error", "_value"]
 

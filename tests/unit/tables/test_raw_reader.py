@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
 from harness.generated_records import generated
 from harness.partition_positions import read
 from klamm.client.consume.batch_readers import CursorReader
 
 
-@pytest.mark.job("slow")
 def test_columns_have_the_records_up_to_any_damage() -> None:
     from klamm.tables.raw import from_lists
     from klamm.tables.raw_reader import RawReader

@@ -18,8 +18,6 @@ from klamm.tables.connection import Connection
 from klamm.tables.files import save
 from klamm.tables.raw import from_lists
 
-pytestmark = pytest.mark.job("slow")
-
 Log = list[tuple[bytes | None, bytes | None] | None]
 """A key and a value at each offset, or None for a marker."""
 

@@ -12,8 +12,6 @@ from klamm.client.errors import InvalidTopicError
 from klamm.tables import InvalidRecordError, write
 from klamm.tables.formats.casts import cast, lists_of
 
-pytestmark = pytest.mark.job("slow")
-
 
 @pytest.mark.parametrize(
     ("name", "value", "key"),

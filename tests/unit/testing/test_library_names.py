@@ -11,7 +11,6 @@ class TestPytest:
         pytest_names.check(request.node)
         assert vars(request.node)["_instance"] is self
 
-    @pytest.mark.job("slow")
     def test_its_traceback_takes_a_section_and_a_summary(self, request: pytest.FixtureRequest) -> None:
         call: pytest.CallInfo[None] = pytest.CallInfo.from_call(lambda: pytest.fail("lost"), "call")
         report = pytest.TestReport.from_item_and_call(request.node, call)
@@ -20,7 +19,6 @@ class TestPytest:
         assert report.longrepr.reprcrash.message == "in short"  # type: ignore[union-attr]
 
 
-@pytest.mark.job("slow")
 def test_testcontainers_has_the_names_that_the_stand_in_uses() -> None:
     from klamm.testing.container_stand_in import replace_containers
     from testcontainers.core.container import DockerContainer

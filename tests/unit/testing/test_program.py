@@ -92,7 +92,6 @@ def test_stop_kills_a_program_that_ignores_it(run: Run) -> None:
     assert not program.is_running
 
 
-@pytest.mark.job("slow")
 def test_stop_waits_for_the_program_below_a_wrapper(run: Run) -> None:
     program = run(
         """sh -c 'trap "sleep 0.1; echo closed; exit" TERM; echo ready; while :; do sleep 0.05; done'; true"""

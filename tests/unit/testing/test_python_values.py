@@ -101,7 +101,6 @@ def test_avro_refuses_a_value_that_would_change(kind: Any, value: Any, message: 
         codec_of(order_with(kind)).encode_python({"x": value})
 
 
-@pytest.mark.job("slow")
 def test_protobuf_has_bytes_integers_and_datetimes() -> None:
     codec = codec_of(
         'syntax = "proto3"; import "google/protobuf/timestamp.proto"; message Order { int64 id = 1; bytes raw = 2;'
@@ -116,7 +115,6 @@ def test_protobuf_has_bytes_integers_and_datetimes() -> None:
             codec.encode_python(wrong)
 
 
-@pytest.mark.job("slow")
 def test_a_protobuf_message_must_mean_the_same_in_the_schema() -> None:
     message = Duration(seconds=1)
     assert to_bytes(message) == message.SerializeToString()

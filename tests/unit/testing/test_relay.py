@@ -10,7 +10,7 @@ from harness.free_ports import free_range
 from klamm.deploy.machine.errors import PortInUseError
 from klamm.testing.relay import Relay
 
-pytestmark = [pytest.mark.job("slow"), pytest.mark.parametrize("host", ["127.0.0.1", "::1"])]
+pytestmark = pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
 
 
 def listen(host: str, port: int) -> socket.socket:

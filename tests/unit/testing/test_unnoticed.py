@@ -45,7 +45,6 @@ def test_no_async_call_of_the_kit_can_be_forgotten(watch: Watch) -> None:
         assert "never awaited" in problem and __file__ in problem
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(("steps", "message"), [(0, "did not finish"), (5, "order 2 is lost")])
 def test_a_check_in_a_task_that_nobody_awaits(watch: Watch, steps: int, message: str) -> None:
     async def main() -> None:
@@ -58,7 +57,6 @@ def test_a_check_in_a_task_that_nobody_awaits(watch: Watch, steps: int, message:
     assert message in problem
 
 
-@pytest.mark.job("slow")
 def test_awaited_checks_and_cancelled_waits_are_no_problem(watch: Watch) -> None:
     async def main() -> None:
         waiting = asyncio.create_task(async_wait_until(lambda: False))
@@ -88,7 +86,6 @@ def test_an_error_in_a_thread(watch: Watch, error: Callable[[], BaseException], 
     assert len(watch.take_problems(with_crashes=with_crashes)) == count
 
 
-@pytest.mark.job("slow")
 def test_pytests_own_checks_count_in_a_task(watch: Watch) -> None:
     async def check() -> None:
         pytest.fail("order 2 is lost")

@@ -265,6 +265,7 @@ async def in_the_end(world: World) -> None:
         assert under_test.failures == []
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.job("slow")
 def test_the_current_offset_is_that_of_the_last_committed_record(seed: int) -> None:

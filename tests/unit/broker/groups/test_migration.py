@@ -449,6 +449,7 @@ def test_a_static_member_comes_back_to_a_group_that_no_batch_can_take_over() -> 
     run(scenario)
 
 
+@pytest.mark.job("long", keep=3)
 @pytest.mark.rules("22")
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(12))

@@ -26,6 +26,8 @@ from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import filler, gap_batches, parse_header
 
+pytestmark = pytest.mark.job("slow")
+
 CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=200, segment_index_bytes=4096)
 COUNT = 40
 GAP_END = 6 * 10**14
@@ -135,7 +137,6 @@ def test_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
 
 
 @pytest.mark.rules("39")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("harm", ["bit", "sector", "short"])
 def test_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
     _, peer = _filled()

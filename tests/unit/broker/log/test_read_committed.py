@@ -166,6 +166,7 @@ class History:
         return follower
 
 
+@pytest.mark.job("long", keep=3)
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(40))
 def test_the_filter_of_a_client_yields_exactly_the_committed_records(seed: int) -> None:

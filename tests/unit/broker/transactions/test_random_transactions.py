@@ -416,6 +416,7 @@ def check(world: World) -> None:
         assert state.former >= newest, "T23: a transaction of an earlier producer was committed"
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("T1", "T24")
 @pytest.mark.parametrize("seed", range(30))
 def test_a_producer_alone_with_its_id_is_never_fenced_and_no_transaction_is_torn(seed: int) -> None:
@@ -428,6 +429,7 @@ def test_a_producer_alone_with_its_id_is_never_fenced_and_no_transaction_is_torn
     check(world)
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("T1", "T23")
 @pytest.mark.parametrize("seed", range(30))
 def test_whoever_takes_over_fences_the_others_and_no_transaction_is_torn(seed: int) -> None:

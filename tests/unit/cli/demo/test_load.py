@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from klamm.cli.demo.check import SentRecord
 from klamm.cli.demo.load import AckLedger, LoadProducer, read_body
 from klamm.client import DeliveryFuture
@@ -34,7 +33,6 @@ def test_body_is_every_line_in_order_per_file_interleaved(tmp_path: Path) -> Non
     assert read_body(tmp_path, lines_max=2) == body[:2]
 
 
-@pytest.mark.job("slow")
 def test_body_of_the_standard_library_is_large() -> None:
     assert sum(len(record.line) for record in read_body(lines_max=100_000)) > 2_000_000
 

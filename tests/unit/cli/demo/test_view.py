@@ -60,7 +60,6 @@ def _terminal(**options: Any) -> Console:
     return Console(file=io.StringIO(), force_terminal=True, width=80, height=24, _environ={"TERM": "xterm"}, **options)
 
 
-@pytest.mark.job("slow")
 def test_the_live_view_fits_a_small_terminal_and_shows_the_newest_events(monkeypatch: pytest.MonkeyPatch) -> None:
     partitions = tuple(
         PartitionDescription(partition=number, leader_id=2, replicas=[1, 2, 3], isr=[2, 3]) for number in range(6)

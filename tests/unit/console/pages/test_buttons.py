@@ -81,7 +81,6 @@ def test_a_repair_needs_the_name_of_the_topic_and_the_same_fault(admin: AsyncMoc
     getattr(admin, method).assert_awaited_once()
 
 
-@pytest.mark.job("slow")
 @pytest.mark.usefixtures("admin")
 def test_a_double_click_does_not_interrupt_a_retry(monkeypatch: pytest.MonkeyPatch) -> None:
     """The second producer would abort the first one's transaction, whose jobs read_uncommitted consumers get twice."""

@@ -25,8 +25,6 @@ from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX
 from klamm.schemas.registry_client import RegistrySettings
 from klamm.schemas.wire_format import frame
 
-pytestmark = pytest.mark.job("slow")
-
 CUSTOMER = {"type": "record", "name": "Customer", "fields": [{"name": "email", "type": "string"}]}
 GUID = "00010203-0405-0607-0809-0a0b0c0d0e0f"
 CHAIN = {"type": "record", "name": "Chain", "fields": [{"name": "next", "type": ["null", "Chain"]}]}

@@ -8,9 +8,16 @@ from uuid import UUID
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, check_round_trips
-from hypothesis import HealthCheck, settings
+from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 from klamm.cluster.image import PartitionImage
 from klamm.proto import command_pb2 as pb
 from klamm.proto.command_pb2 import Command
@@ -304,7 +311,7 @@ def _key(partition: PartitionImage) -> PartitionKey:
     return (partition.topic_id, partition.partition)
 
 
-TestRule1And7And9And19OverRandomCommands = pytest.mark.job("slow")(ControllerCommands.TestCase)
-TestRule1And7And9And19OverRandomCommands.settings = settings(
-    max_examples=200, stateful_step_count=40, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-)
+@pytest.mark.job("slow")
+@pytest.mark.rules("1", "7", "9", "19")
+def test_the_metadata_stay_valid_under_random_commands() -> None:
+    run_state_machine_as_test(ControllerCommands, settings=settings(max_examples=200, stateful_step_count=40))

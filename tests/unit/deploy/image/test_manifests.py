@@ -14,6 +14,8 @@ from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
+pytestmark = pytest.mark.job("operations")
+
 EXTERNAL = {"type": "LoadBalancer", "addresses": [f"kafka-{node}.example.org:9094" for node in range(4)]}
 Start = Callable[[list[Manifest], str], BrokerConfig | CombinedConfig]
 
@@ -54,7 +56,6 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
     return start_pod
 
 
-@pytest.mark.job("slow")
 @both
 def test_the_pods_are_one_closed_cluster_to_which_brokers_can_be_added(
     make: Callable[[], list[Manifest]], start: Start

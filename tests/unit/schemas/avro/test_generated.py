@@ -11,12 +11,9 @@ import avro.compatibility
 import avro.errors
 import avro.io
 import avro.schema
-import pytest
 from harness.avro_schemas import Pair, by_fastavro, count, is_read_rightly, pairs
 from klamm.schemas.avro import check, codec
 from klamm.schemas.schema import Schema
-
-pytestmark = pytest.mark.job("slow")
 
 
 @functools.cache

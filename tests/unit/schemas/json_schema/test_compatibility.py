@@ -104,7 +104,6 @@ def verdict(found: list[Difference]) -> str:
     return "no" if any(each.is_incompatible for each in found) else "hazard" if found else "yes"
 
 
-@pytest.mark.job("slow")
 def test_the_table_of_the_page_is_true() -> None:
     section = (
         (ROOT / "docs/reference/schema-compatibility.md").read_text().split("\n## JSON Schema\n")[1].split("\n## ")[0]
@@ -216,7 +215,6 @@ def test_what_was_assumed_for_a_recursion_is_forgotten_if_it_fails() -> None:
     assert "$.second.a.leaf" in [each.path for each in backward(ring(TEXT), ring(INTEGER, {}))]
 
 
-@pytest.mark.job("slow")
 def test_too_many_alternatives_are_a_hazard() -> None:
     unions = [{"anyOf": [{"required": [f"a{n}"]}, {"required": [f"b{n}"]}]} for n in range(40)]
     (found,) = backward({"allOf": unions}, {"allOf": unions[1:]})

@@ -101,7 +101,6 @@ def test_a_lookahead_is_accepted_but_not_run() -> None:
     assert json_schema.codec(schema({"pattern": "^(?!a)"})).encode("a") == b'"a"'
 
 
-@pytest.mark.job("slow")
 def test_validation_ends_when_each_level_doubles_the_work() -> None:
     levels: Any = {str(n): {"allOf": [{"$ref": f"#/$defs/{n + 1}"}] * 2} for n in range(40)} | {"40": {"minimum": 0}}
     with pytest.raises(InvalidRecordError, match="too many levels"):

@@ -19,8 +19,6 @@ import pytest
 from klamm.schemas import json_schema
 from klamm.schemas.schema import Direction, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 
-pytestmark = pytest.mark.job("slow")
-
 PAIRS = int(os.environ.get("JSON_SCHEMA_PAIRS", "40"))
 NAMES = ["a", "b", "ab"]
 SCALARS = [None, True, False, 0, 1, 1.0, 2, 3, 4, -1, 0.5, 2.5, "", "a", "b", "ab", "abc"]

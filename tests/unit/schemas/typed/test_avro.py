@@ -125,7 +125,6 @@ def test_a_value_that_fits_the_schema_is_still_refused_if_its_type_would_change_
 INSTANTS = st.datetimes(timezones=st.sampled_from([UTC, timezone(timedelta(hours=5.5))]))
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("avro_type", "values"),
     [

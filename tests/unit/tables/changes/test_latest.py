@@ -16,8 +16,6 @@ from klamm.tables.changes.latest import Latest
 from klamm.tables.changes.reader import ChangeReader, are_envelopes
 from klamm.tables.decoding import Decoder
 
-pytestmark = pytest.mark.job("slow")
-
 
 def latest(
     records: Sequence[Record], *columns: str, unwrap: bool = True, selects: bool = False

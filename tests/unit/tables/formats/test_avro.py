@@ -213,7 +213,6 @@ def is_same(value: Any, expected: Any, schema: Type, outer: tuple[Type, ...] = (
     return type(value) is type(expected) and (value == expected or repr(value) == repr(expected))
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("count", FEW_OR_MANY)
 def test_generated_records_are_those_of_fastavro_and_damage_stays_in_its_record(count: int) -> None:
     for pair in pairs(count):
@@ -269,7 +268,6 @@ def nested(kind: str, arrow_type: pa.DataType, values: Any) -> tuple[pa.DataType
     return getattr(pa, kind)(arrow_type), st.lists(values, max_size=2)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("count", FEW_OR_MANY)
 def test_a_frame_comes_back(count: int) -> None:
     kinds = st.lists(st.sampled_from(["struct", "map", "pair", "list_", "large_list", "list_view"]), max_size=3)

@@ -12,8 +12,6 @@ from klamm.schemas.avro import codec
 from klamm.schemas.typed.codecs import decoder, encoder
 from klamm.tables.formats.avro import columns
 
-pytestmark = pytest.mark.job("slow")
-
 BYTES = schema_of("bytes")
 CONTENTS = [b"hello", b"", b"\xff" * 200]
 

@@ -19,8 +19,6 @@ from klamm.tables.decoding import Decoder
 from klamm.tables.formats import avro
 from klamm.tables.raw import from_lists
 
-pytestmark = pytest.mark.job("slow")
-
 TIME = "io.debezium.time."
 DECIMAL = "org.apache.kafka.connect.data.Decimal"
 LOGICAL_VALUES = [

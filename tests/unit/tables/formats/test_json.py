@@ -205,7 +205,6 @@ def plain(value: Any, kind: pa.DataType) -> Any:
     return value.isoformat() if isinstance(value, date) else float(value) if isinstance(value, Decimal) else value
 
 
-@pytest.mark.job("slow")
 @EXAMPLES
 def test_generated_frames_come_back(examples: int) -> None:
     @settings(max_examples=examples)
@@ -220,7 +219,6 @@ def test_generated_frames_come_back(examples: int) -> None:
     check()
 
 
-@pytest.mark.job("slow")
 @EXAMPLES
 def test_damaged_records_are_refused_or_read_like_the_reference(examples: int) -> None:
     codec = of(closed(i=INTEGER, n=NUMBER, l={"type": "array", "items": STRING}))

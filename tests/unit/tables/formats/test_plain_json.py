@@ -17,8 +17,6 @@ from klamm.tables.formats import BadRecordsError, json_reader
 from klamm.tables.formats.json_shape import FIELDS_MAX
 from klamm.tables.formats.plain_json import PlainJson, infer
 
-pytestmark = pytest.mark.job("slow")
-
 
 def encoded(*records: Any) -> pa.BinaryArray:
     return pa.array([json.dumps(record).encode() for record in records], pa.binary())

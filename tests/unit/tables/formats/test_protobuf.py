@@ -15,8 +15,6 @@ from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from klamm.tables.formats import NUMBER, BadRecordsError, protobuf, protobuf_types
 
-pytestmark = pytest.mark.job("slow")
-
 IMPORTS = "".join(
     f'import "google/protobuf/{each}.proto";' for each in ["timestamp", "duration", "wrappers", "struct", "empty"]
 )

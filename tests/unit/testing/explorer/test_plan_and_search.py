@@ -255,7 +255,6 @@ def test_a_search_that_keeps_going_lists_each_cause_once() -> None:
     assert sorted(kind_of(each.cause) for each in exploration.findings) == ["late", "move_coordinator"]
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("fails_at_helper", [False, True])
 def test_workers_share_a_plan_and_a_failure_that_only_a_helper_sees_counts(
     tmp_path: Path, fails_at_helper: bool
@@ -280,7 +279,6 @@ def test_workers_share_a_plan_and_a_failure_that_only_a_helper_sees_counts(
     assert fails_at_helper or sorted(rule.selector.nth for trial, _ in exploration.runs for rule in trial) == [1, 3, 5]
 
 
-@pytest.mark.job("slow")
 def test_the_owner_runs_the_trial_of_a_helper_that_has_died(tmp_path: Path) -> None:
     board, options, has_died, taken = Board(tmp_path), read_options(only="late", seeds=0), threading.Event(), []
 

@@ -158,6 +158,7 @@ class Model:
                 assert record.offset in kept, "the last record of a key is gone"
 
 
+@pytest.mark.job("long", keep=2)
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(25))
 def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:

@@ -226,6 +226,7 @@ class Keyed:
             assert {each for each in latest.values() if each.offset >= offset} <= set(found)
 
 
+@pytest.mark.job("long", keep=2)
 @pytest.mark.rules("T18")
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(10))

@@ -31,6 +31,8 @@ from klamm.cluster.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
 
+pytestmark = pytest.mark.job("slow")
+
 COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
 CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=100, retention_ms=None)
 CONFIGS = {"t": CONFIG, "c": replace(CONFIG, compacted=True, min_cleanable_dirty_ratio=0.0)}
@@ -142,7 +144,6 @@ def damages(
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("stop", STOPS)
 def test_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
     intact, older = stopped(stop), _history(stop)[1]
@@ -267,7 +268,6 @@ def check_all(manager: LogManager) -> None:
 
 
 @pytest.mark.rules("40")
-@pytest.mark.job("slow")
 def test_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
     intact = stopped("clean")
     manager = opened(intact)
@@ -856,7 +856,6 @@ def test_a_young_log_gets_its_topic_id_back_from_its_state_file() -> None:
 
 
 @pytest.mark.rules("24")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("stop", STOPS)
 def test_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
     expected, disk = content(opened(stopped(stop)).logs[KEY]), stopped(stop)

@@ -17,6 +17,8 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.proto.identifiers import BrokerEpoch, Offset
 
+pytestmark = pytest.mark.job("slow")
+
 STATE = "/data/t-0/klamm-state"
 
 

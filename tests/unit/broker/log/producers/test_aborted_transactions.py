@@ -145,6 +145,7 @@ def test_entries_past_the_recovery_point_are_made_again_from_the_batches() -> No
     assert aborted(again, 0, again.log_end_offset) == [(7, 0), (9, 2)]
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(30))
 def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: int) -> None:
     random, disk = Random(seed), FakeFileSystem()

@@ -169,9 +169,10 @@ def test_the_snapshot_of_a_clean_stop_is_on_the_disk_though_another_was_there() 
     assert file.durable == bytes(file.data)
 
 
+@pytest.mark.job("long", keep=8)
 @pytest.mark.job("slow")
-@pytest.mark.parametrize("seed", range(40))
 @pytest.mark.parametrize("config", [SMALL, LARGE], ids=["small segments", "large"])
+@pytest.mark.parametrize("seed", range(40))
 def test_producers_are_known_wherever_the_log_is_cut(
     seed: int, config: LogConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,8 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
+pytestmark = pytest.mark.job("slow")
+
 
 def _fill(log: PartitionLog, count: int = 20) -> None:
     for number in range(count):
@@ -54,7 +56,6 @@ def _check_prefix(log: PartitionLog, intact: bytes) -> None:
 
 
 @pytest.mark.rules("18")
-@pytest.mark.job("slow")
 def test_kill_at_every_byte_leaves_a_prefix() -> None:
     intact, log = _expected(12)
     assert log.segment_count >= 3
@@ -158,7 +159,6 @@ def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flus
 
 
 @pytest.mark.rules("18")
-@pytest.mark.job("slow")
 def test_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
     intact, expected = _expected()
     disk = FakeFileSystem()
@@ -180,7 +180,6 @@ def test_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_
             assert content(log, hole.end_offset) == content(expected, hole.end_offset)
 
 
-@pytest.mark.job("slow")
 def test_a_flipped_bit_is_never_served() -> None:
     intact, _ = _expected()
     disk = FakeFileSystem()
@@ -395,7 +394,6 @@ def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
     assert log.offset_for_timestamp(newest[0]) == newest
 
 
-@pytest.mark.job("slow")
 def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     intact, log, _ = _indexed_log()
     size = len(_index_entries(log)) * 8
