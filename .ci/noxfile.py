@@ -58,7 +58,7 @@ def cluster(job: Job) -> None:
 @job_in("areas")
 def sdk(job: Job) -> None:
     """The SDK, services, the examples and plain gRPC."""
-    job.install("npm")
+    job.install("ip", "npm")
     job.tests()
 
 
@@ -99,6 +99,7 @@ def security(job: Job) -> None:
 @job_in("areas")
 def schemas(job: Job) -> None:
     """The schema registry and typed events."""
+    job.install("prometheus")
     job.tests()
 
 
@@ -207,7 +208,7 @@ def mutants(job: Job) -> None:
 @job_in("search")
 def holes(job: Job) -> None:
     """Reopens each security hole, and checks that its test fails."""
-    job.install("helm", "ip", "kcat")
+    job.install("helm", "ip", "kcat", *JAVA)
     job.python("-m campaigns.holes")
 
 

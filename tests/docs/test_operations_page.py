@@ -43,6 +43,7 @@ def test_the_workers_have_the_ids_ports_and_folders_of_the_table() -> None:
         assert re.search(row, PAGES["scaling"])
 
 
+@pytest.mark.job("operations")
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="Prometheus is not installed")
 def test_prometheus_accepts_its_settings_and_the_alerts(tmp_path: Path) -> None:
     (tmp_path / "prometheus.yml").write_text(sample("prometheus-config"))

@@ -86,6 +86,7 @@ def test_javas_login_and_stores_are_given_to_the_client(secrets: Path) -> None:
     assert "PRIVATE KEY" in Path(client["ssl_certfile"]).read_text()
 
 
+@pytest.mark.job("operations")
 @pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL", "SASL_SSL"])
 def test_the_charts_registry_is_protected_like_the_brokers(protocol: str, secrets: Path) -> None:
     is_secure = protocol != "PLAINTEXT"
@@ -108,6 +109,7 @@ def test_the_charts_registry_is_protected_like_the_brokers(protocol: str, secret
     assert [rule["ports"] for rule in rules if "from" not in rule] == [[{"port": 8081}]]
 
 
+@pytest.mark.job("operations")
 def test_the_charts_registry_knows_the_name_of_its_service() -> None:
     manifests = chart_manifests(registry={"enabled": True, "hostNames": ["schemas.example.com"]})
     (container,) = the_one(manifests, "Deployment")["spec"]["template"]["spec"]["containers"]
@@ -115,6 +117,7 @@ def test_the_charts_registry_knows_the_name_of_its_service() -> None:
     assert settings_of(**variables).host_names == (f"events-registry.{NAMESPACE}", "schemas.example.com")
 
 
+@pytest.mark.job("operations")
 def test_the_chart_refuses_a_registry_without_a_secret_for_secure_brokers() -> None:
     with pytest.raises(ValueError, match=r"set registry\.secretName"):
         chart_manifests(registry={"enabled": True}, settings={"listener.security.protocol.map": "GRPC:SASL_SSL"})
