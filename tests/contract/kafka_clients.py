@@ -12,13 +12,14 @@ from typing import Any
 from confluent_kafka import Consumer, Message
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.kafka_client import KafkaClient, part
-from harness.waiting import PROMPT_S, WAIT_S, wait_for
+from harness.waiting import PROMPT_S, WAIT_MS, WAIT_S, wait_for
 from kafka import KafkaConsumer, TopicPartition
 from kio.schema.errors import ErrorCode
 
-NEVER_FENCED_ALIVE = {"broker.session.timeout.ms": "60000"}
+NEVER_FENCED_ALIVE = {"broker.session.timeout.ms": str(2 * WAIT_MS)}
 """Controller settings for tests that kill brokers. A dead broker is still noticed by its broken connection. A broker
-that is only slow keeps its partitions, so clients see no faults except those of the test.
+that is only slow keeps its partitions, so clients see no faults except those of the test. The session outlasts every
+wait, so a test fails if only its end reveals a dead broker.
 """
 _POLL_MS = 100
 _JOIN_MS = 10_000

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from contract.kafka_clients import NEVER_FENCED_ALIVE
 from harness.kafka_client import KafkaClient
 from harness.librdkafka import FREQUENT_METADATA
 from harness.waiting import WAIT_S
@@ -25,7 +26,7 @@ STEPS = ("read", "written", "offsets sent", "committed")
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
     # A broker that a busy machine holds up must not be fenced: the only faults here are those of the tests.
-    with LocalCluster(brokers=3, controllers=1, controller_config={"broker.session.timeout.ms": "60000"}) as started:
+    with LocalCluster(brokers=3, controllers=1, controller_config=NEVER_FENCED_ALIVE) as started:
         yield started
 
 

@@ -8,7 +8,8 @@ from itertools import count
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness.waiting import WAIT_S
+from contract.kafka_clients import NEVER_FENCED_ALIVE
+from harness.waiting import PROMPT_S, WAIT_S
 from klamm.broker.coordination.keys import partition_of
 from klamm.deploy.local import LocalCluster
 
@@ -19,7 +20,7 @@ _numbers = count()
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
     # A broker that a busy machine holds up must not be fenced: the only faults here are those of the tests.
-    with LocalCluster(brokers=3, controllers=1, controller_config={"broker.session.timeout.ms": "60000"}) as started:
+    with LocalCluster(brokers=3, controllers=1, controller_config=NEVER_FENCED_ALIVE) as started:
         yield started
 
 
@@ -120,7 +121,7 @@ def test_the_next_producer_of_an_id_ends_what_the_one_before_began(cluster: Loca
     first.init_transactions(WAIT_S)
     first.begin_transaction()
     write(first, topic, "first")
-    second.init_transactions(WAIT_S)
+    second.init_transactions(PROMPT_S)  # the open transaction would time out after a minute
     with pytest.raises(KafkaException) as fenced:
         first.commit_transaction(WAIT_S)
     assert fenced.value.args[0].fatal() and fenced.value.args[0].code() == KafkaError._FENCED
