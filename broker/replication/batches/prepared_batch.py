@@ -27,8 +27,7 @@ IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
 TIMESTAMP_MAX: Final = 2**63 - 1
 
 READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
-"""How many records may be read before other requests are served. Compiled code is more than ten times as
-fast (setup.py)."""
+"""How many records may be read before other requests are served. Compiled code is more than ten times as fast."""
 
 
 class PreparedBatch(Value):

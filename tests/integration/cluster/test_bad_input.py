@@ -272,7 +272,7 @@ def trusting_cluster() -> Iterator[LocalCluster]:
 def test_record_count_that_lies_consistently_is_the_consumers_to_find(
     trusting_cluster: LocalCluster, cluster: LocalCluster, shared_topic: str, compression: int
 ) -> None:
-    """If a broker does not validate records, five records announced and three sent pass it. Older versions never did.
+    """If a broker does not validate records, five records announced and three sent pass it.
     A consumer must neither invent records nor hide the mismatch, and must be able to continue after the batch.
     """
     name = f"lies-{compression}"

@@ -161,7 +161,7 @@ async def test_a_leader_refuses_the_outcome_of_another_attempt_or_record(it: Sha
     assert await session.acknowledge(RELEASE, first.claim) is GONE
     assert await session.acknowledge(ACCEPT, encode_claim(it.partition().topic_id.bytes, 7, 2)) is GONE
     assert await session.acknowledge(ACCEPT, encode_claim(bytes(16), 0, 2)) is GONE
-    assert await session.acknowledge(RENEW, b"") is ErrorCode.NONE  # as from an older gateway
+    assert await session.acknowledge(RENEW, b"") is ErrorCode.NONE  # a job may be resumed without its claim
     assert await session.acknowledge(ACCEPT, second.claim) is ErrorCode.NONE
 
 
