@@ -75,6 +75,7 @@ class StoredResult(models.Model):
     lost_at = models.DateTimeField(null=True, db_index=True)  # when its running attempt counts as lost
 
     class Meta:
+        db_table = "klamm_results_task"
         verbose_name = "task"
         default_permissions = ("change", "view")
 

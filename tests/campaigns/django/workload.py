@@ -144,7 +144,7 @@ class DjangoWorkload(Workload):
         self.cluster.wait_until(have_succeeded, timeout_s=_WAIT_SECONDS_MAX, what=what, poll_s=_QUERY_POLL_SECONDS)
 
     def _states(self) -> dict[str, str]:
-        rows = self._postgres.query(_DATABASE, "SELECT id, state FROM klamm_results_storedresult")
+        rows = self._postgres.query(_DATABASE, "SELECT id, state FROM klamm_results_task")
         return {row[0]: row[1] for row in rows}
 
     def _next_label(self, name: str) -> str:

@@ -17,7 +17,7 @@ FIELDS = [
     ("send_at", models.DateTimeField(null=True, db_index=True)),
     ("lost_at", models.DateTimeField(null=True, db_index=True)),
 ]
-OPTIONS = {"verbose_name": "task", "default_permissions": ("change", "view")}
+OPTIONS = {"db_table": "klamm_results_task", "verbose_name": "task", "default_permissions": ("change", "view")}
 
 
 def check_database(_: Any, schema_editor: Any) -> None:
@@ -25,7 +25,7 @@ def check_database(_: Any, schema_editor: Any) -> None:
 
 
 class Migration(migrations.Migration):
-    initial = False  # or `migrate --fake-initial` would accept any table with this name
+    initial = True
     operations = (
         migrations.RunPython(check_database, migrations.RunPython.noop, hints={"model_name": "storedresult"}),
         migrations.CreateModel("StoredResult", FIELDS, OPTIONS),

@@ -10,7 +10,7 @@ from checks.tasks import add, change_arguments, leave_autocommit_off, say
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
 from django.core.management.base import CommandError, SystemCheckError
-from django.db import DataError, OperationalError, connection, transaction
+from django.db import DatabaseError, DataError, OperationalError, connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
 from django.tasks import default_task_backend
 from django.utils import timezone
@@ -267,22 +267,30 @@ def test_each_failure_is_logged_once(queue, caplog):
     assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 3
 
 
+def execute(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+
 @with_commits
 def test_a_table_of_an_unknown_migration_is_refused_until_it_is_dropped(queue):
     with outage():
         add.enqueue(1, 2)
     applied = MigrationRecorder(connection).migration_qs.filter(app="klamm_results")
     applied.update(name="0001_initial")
-    rows = list(StoredResult.objects.values())
+    execute(f"alter table {StoredResult._meta.db_table} rename to klamm_results_storedresult")
+    rows = execute("select * from klamm_results_storedresult")
 
+    with pytest.raises(DatabaseError):
+        add.enqueue(5, 6)
     for command in (["migrate"], ["migrate", "--fake-initial"], ["klamm_worker", "--burst", "--threads=1"]):
         with pytest.raises(CommandError, match="another version"):
             call_command(*command, verbosity=0)
-    assert list(StoredResult.objects.values()) == rows
+    assert execute("select * from klamm_results_storedresult") == rows != []
     assert [migration.name for migration in applied] == ["0001_initial"]
 
-    with connection.schema_editor() as editor:
-        editor.delete_model(StoredResult)
+    execute("drop table klamm_results_storedresult")
     call_command("migrate", verbosity=0)
     add.enqueue(3, 4)
     assert values(run_due_tasks()) == [7]
