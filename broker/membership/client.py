@@ -26,6 +26,7 @@ from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
+from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, controller_channel
 from ...transport.node_network import TCP, NodeNetwork
@@ -168,7 +169,7 @@ class ControllerClient:
         if not command.request_id:
             command.request_id = uuid.uuid4().bytes
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        pause_ms = RETRY_PAUSE_MS
+        backoff = Backoff(RETRY_PAUSE_MS, RETRY_PAUSE_MS_MAX, jitter=jittered)
         while True:
             remaining_ms = deadline_ms - self._clock.monotonic_ms()
             if remaining_ms <= 0:
@@ -181,8 +182,8 @@ class ControllerClient:
             response = await self._attempt(command, remaining_ms)
             if response is not None and not _is_retried(response):
                 return response
-            await asyncio.sleep(min(pause_ms, max(deadline_ms - self._clock.monotonic_ms(), 0)) / 1000)
-            pause_ms = min(jittered(pause_ms * 2), RETRY_PAUSE_MS_MAX)
+            remaining_ms = max(deadline_ms - self._clock.monotonic_ms(), 0)
+            await asyncio.sleep(min(backoff.next_ms(), RETRY_PAUSE_MS_MAX, remaining_ms) / 1000)
 
     async def _attempt(self, command: Command, timeout_ms: int) -> CommandResponse | None:
         """Sends the command to the current active controller. Returns None if there was no answer."""
@@ -461,7 +462,7 @@ def tuple_of(address: tuple[str, int]) -> tuple[str, int]:
     return (address[0], address[1])
 
 
-def jittered(milliseconds: int) -> int:
+def jittered(milliseconds: float) -> int:
     """Returns a random time of 0.7 to 1.3 times as long, so that brokers do not retry in step."""
     return max(1, int(milliseconds * random.uniform(0.7, 1.3)))
 
