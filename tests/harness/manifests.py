@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -16,7 +18,8 @@ from harness.repository import ROOT
 
 Manifest = dict[str, Any]
 
-DEPLOY: Final = ROOT / "deploy"
+DEPLOY: Final = Path(os.environ.get("KLAMM_TESTED_COPY", ROOT)) / "deploy"
+"""`python -m campaigns.holes` sets the variable, so that the tests read the files that it has changed."""
 _LABELS: Final = {"topology.kubernetes.io/zone": "zone-a"}
 _REFERENCE: Final = re.compile(r"\$\(([A-Z_]+)\)")
 

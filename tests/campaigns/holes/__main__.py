@@ -54,7 +54,8 @@ def check(holes: Sequence[Hole], jobs: int) -> bool:
     print(f"{len(holes) - len(missed)} of {len(holes)} holes were noticed")
     for line in missed:
         print(f"NOT NOTICED: {line}")
-    if control.result().verdict is not Verdict.PASSED:
+    # A skipped case matters only if no other case of its test notices the hole, and that was reported above.
+    if control.result().verdict in (Verdict.FAILED, Verdict.BROKEN):
         print(f"NOT PROVEN: with all holes closed, a test {control.result()}")
         return False
     return not missed
@@ -73,7 +74,7 @@ def _run_in_copy(tests: Sequence[str], open_hole: Hole | None = None) -> Report:
         if open_hole is not None:
             file = package / open_hole.file
             file.write_text(file.read_text().replace(open_hole.closed, open_hole.opened))
-        return run_pytest(tests, {"PYTHONPATH": folder})
+        return run_pytest(tests, {"PYTHONPATH": folder, "KLAMM_TESTED_COPY": str(package)})
 
 
 if __name__ == "__main__":

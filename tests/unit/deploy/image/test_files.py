@@ -10,15 +10,13 @@ from typing import Any
 
 import pytest
 import yaml
-from harness.repository import ROOT
+from harness.manifests import DEPLOY
 from harness.samples import sample
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
 pytestmark = pytest.mark.job("slow")
-
-DEPLOY = ROOT / "deploy"
 
 
 def config_of(variables: Mapping[str, str]) -> CombinedConfig:
