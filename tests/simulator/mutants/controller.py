@@ -188,7 +188,7 @@ MUTANTS: Final = (
             rewrite(
                 state,
                 "decide_allocate_producer_ids",
-                ("return ControllerResult((record,),", "return ControllerResult((),"),
+                ("ProducerId(start + PRODUCER_ID_BLOCK_SIZE)", "ProducerId(start)"),
             ),
         ),
     ),

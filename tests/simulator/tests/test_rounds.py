@@ -163,6 +163,7 @@ def test_a_long_backlog_is_uploaded_as_objects_in_spite_of_a_copy_lag(monkeypatc
     run(scenario)
 
 
+@pytest.mark.mutant("sweep_goes_by_the_newest_round")
 @pytest.mark.job("recovery")
 def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 15_000)
@@ -177,7 +178,8 @@ def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest
         other = Cluster(empty_cluster(it.world, 5, range(5, 6)))
         cluster_id = (await machine_of(other.world).restore(at_ms=at_ms)).plan.old_cluster_id
         await start(other.world)
-        assert await other.values() == numbered(range(30))
+        async with asyncio.timeout(10):  # a consumer waits for ever for an object that was swept
+            assert await other.values() == numbered(range(30))
         other.lose()
         it.bucket.objects = {key: data for key, data in it.bucket.objects.items() if key.startswith(cluster_id)}
         await asyncio.sleep(70)

@@ -9,13 +9,15 @@ from typing import Any
 import pytest
 from harness.fake_clock import FakeClock
 from harness.kafka_listener import OneBroker
+from harness.three_replicas import cut_off, manager, simulated, topic
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replica_log import ReplicaStateLog, ReplicaStateLogs
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.cluster.clock import Clock
 from klamm.cluster.process.system_clock import SystemClock
-from klamm.proto.errors import KafkaStorageError
-from klamm.proto.identifiers import TopicPartition
+from klamm.proto.errors import ErrorCode, KafkaStorageError
+from klamm.proto.identifiers import BrokerId, TopicPartition
+from simulator.worlds.replicas import ReplicaWorld
 
 
 class RushingClock(FakeClock):
@@ -85,3 +87,24 @@ def test_a_log_that_cannot_be_loaded_takes_the_leadership_away(tmp_path: Path) -
         await broker.stop()
 
     asyncio.run(main())
+
+
+@pytest.mark.mutant("commit_acked_before_replicated")
+@pytest.mark.rules("21")
+def test_an_append_succeeds_only_when_the_replicas_in_sync_have_it() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        state = cluster.partition("t", 0)
+        logs = ReplicaStateLogs(manager(cluster, 1), cluster.brokers[BrokerId(1)].clock)
+        log = logs.open(TopicPartition("t", 0), state.topic_id, state.leader_epoch)
+        cut_off(cluster, 1, 3)
+        appended = log.append([StateRecord(b"key", b"value")], 5_000)
+        assert not isinstance(appended, ErrorCode)
+        await asyncio.sleep(0.1)
+        assert not appended.outcome.done()
+
+        cluster.reconnect_all()
+        assert await appended.outcome is ErrorCode.NONE
+        logs.close()
+
+    simulated(test)

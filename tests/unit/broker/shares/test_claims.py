@@ -33,6 +33,7 @@ def loaded_state(max_record_locks: int = 10) -> SharePartition:
     return core
 
 
+@pytest.mark.mutant("claim_sets_the_delivery_count", "claim_takes_any_record")
 @pytest.mark.rules("S10")
 @pytest.mark.parametrize(
     ("offset", "delivery_count", "is_granted"),

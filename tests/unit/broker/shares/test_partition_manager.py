@@ -15,7 +15,7 @@ from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.monitoring.share_metrics import share_families
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
-from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits, Progress
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, Claim, FetchLimits, Progress
 from klamm.broker.shares.leased_state import STORED_TIMEOUT_MS
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
@@ -103,6 +103,7 @@ async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Sha
     assert (it.store.calls, it.store.snapshots) == (["write"], {it.partition(): Snapshot(3)})
 
 
+@pytest.mark.mutant("unknown_outcome_counts_as_stored")
 @pytest.mark.job("slow")
 @with_share_leader()
 async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(it: ShareLeader) -> None:
@@ -347,6 +348,7 @@ async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: S
     assert await ranges(take(it.member("a"))) == [(2, 6, 1)]
 
 
+@pytest.mark.mutant("successor_ignores_the_lease")
 @pytest.mark.interpreted
 @with_share_leader()
 async def test_a_new_leader_waits_for_as_long_as_the_stored_lease(it: ShareLeader) -> None:
@@ -496,6 +498,21 @@ async def test_locks_outlast_a_new_leader_epoch_of_the_same_leader(it: ShareLead
     assert await say(it, member, 0, 0, ACCEPT) is ErrorCode.NONE
     await it.fill(1)
     assert await ranges(waiting) == [(1, 1, 1)]
+
+
+@pytest.mark.mutant("early_claims_are_dropped")
+@pytest.mark.rules("S10")
+@with_share_leader()
+async def test_a_claim_that_arrives_before_its_leader_epoch_is_granted_when_that_begins(it: ShareLeader) -> None:
+    await it.fill(1)
+    await it.fill(1)
+    partition = it.broker.cluster.partition("t")
+    next_epoch = LeaderEpoch(partition.leader_epoch + 1)
+    it.member("worker").claim(it.partition(), next_epoch, [Claim(0, partition.leader_epoch, 1)])
+
+    replica(it).lead(replace(partition, leader_epoch=next_epoch), it.monotonic_ms())
+    it.share_manager.metadata_applied(it.broker.cluster.image)
+    assert await ranges(take(it.member("other"))) == [(1, 1, 1)]
 
 
 @with_share_leader()

@@ -178,6 +178,7 @@ def test_a_request_that_changes_nothing_is_answered_whichever_connection_brings_
     assert client.add(newer) is client.add(older) is NONE
 
 
+@pytest.mark.mutant("producer_fenced_by_its_own_late_request")
 @pytest.mark.rules("T24")
 def test_a_new_producer_is_not_fenced_by_its_own_first_request_that_was_held_up() -> None:
     client = OldClient()

@@ -179,6 +179,7 @@ def after_power_failure(order: Sequence[int], *, is_fenced_first: bool, minimum:
     return scene
 
 
+@pytest.mark.mutant("survivors_of_a_large_isr_forgotten")
 @pytest.mark.rules("37")
 @pytest.mark.parametrize("order", list(permutations((1, 2, 3))))
 @pytest.mark.parametrize("is_fenced_first", [False, True])

@@ -333,6 +333,7 @@ def test_a_topic_that_is_created_again_is_read_from_its_first_record(is_seen_at_
 # --- loads and writes ---
 
 
+@pytest.mark.mutant("late_write_replaces_a_newer_one")
 def test_no_late_write_or_load_takes_the_state_back() -> None:
     async def scenario(world: World) -> None:
         assert await world.join() is NONE

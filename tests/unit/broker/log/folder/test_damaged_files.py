@@ -340,6 +340,7 @@ def lose_segment(disk: FakeFileSystem, path: str) -> None:
         disk.overwrite(each, None)
 
 
+@pytest.mark.mutant("missing_first_segment_passes")
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
