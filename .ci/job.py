@@ -11,9 +11,11 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -43,8 +45,17 @@ CONDA_PACKAGES: Final = {"actionlint": "actionlint shellcheck", "helm": "kuberne
 
 _OMISSION: Final = re.compile(r"^SKIPPED \[.*|\bNOT (?:CHECKED|TESTED|AUDITED): .*", re.MULTILINE)
 """How pytest and our own programs say that they have left something out."""
+_COLOR: Final = re.compile(r"\x1b\[[\d;]*m")
+_PRIVATE_VARIABLES: Final = ("PYTHONPATH", "SEED")
+"""Commands do not inherit these. `make simulate` would take SEED for its own argument, and run only that seed."""
+_STOP_GRACE_S: Final = 20
 
 _started: list[Job] = []
+
+# These signals stop a run as Ctrl-C does, unless they are ignored, as with nohup.
+for stop_signal in (signal.SIGTERM, signal.SIGHUP):
+    if signal.getsignal(stop_signal) is signal.SIG_DFL:
+        signal.signal(stop_signal, signal.default_int_handler)
 
 
 class Job:
@@ -53,9 +64,11 @@ class Job:
     def __init__(self, session: nox.Session, group: str) -> None:
         self.name = session.name
         self.log = LOGS / f"{self.name}.log"
-        self.has_passed = False
+        self.result = "FAILED"
         self.duration_s = 0.0
-        self.command = f"SEED={SEED} .ci/run {self.name}" if group == "search" else f".ci/run {self.name}"
+        seed = [f"SEED={SEED}"] if group == "search" else []
+        pytest_arguments = ["--", *session.posargs] if session.posargs else []
+        self.command = shlex.join([*seed, ".ci/run", self.name, *pytest_arguments])
         self._session = session
         self._path = os.environ["PATH"]
         LOGS.mkdir(parents=True, exist_ok=True)
@@ -63,20 +76,21 @@ class Job:
 
     def run(self, command: str) -> None:
         """Runs a shell command in the root of the repository. If it fails, the job ends."""
-        pytest_options = f"{os.environ.get('PYTEST_ADDOPTS', '')} {shlex.join(self._session.posargs)}"
-        # `make simulate` would take SEED for its own argument, and run only that seed.
-        variables = {"PATH": self._path, "PYTEST_ADDOPTS": pytest_options, "PYTHONPATH": None, "SEED": None}
-        logged = f"{{ {command}; }} 2>&1 | tee -a {shlex.quote(str(self.log))}"
+        variables = {name: value for name, value in os.environ.items() if name not in _PRIVATE_VARIABLES}
+        variables["PATH"] = self._path
+        variables["PYTEST_ADDOPTS"] = f"{variables.get('PYTEST_ADDOPTS', '')} {shlex.join(self._session.posargs)}"
         self._session.log(command)
-        self._session.run("bash", "-o", "pipefail", "-c", logged, env=variables, log=False)
+        if exit_code := _run_logged(command, variables, self.log):
+            self._session.error(f"`{command}` ended with the exit code {exit_code}")
 
     def python(self, arguments: str) -> None:
         """Runs Python in the environment for development, where it can import the modules of tests/."""
         self.run(f"make --silent dev && PYTHONPATH=tests .venv/bin/python -u {arguments}")
 
-    def tests(self, workers: int = 3) -> None:
-        """Runs the tests that tests/harness/jobs.py gives to this job. TEST_WORKERS overrides `workers`."""
-        self.run(f"make test-all JOB={self.name} TEST_WORKERS={os.environ.get('TEST_WORKERS', workers)}")
+    def tests(self, workers: int = 3, *, job: str = "", seed: str = "") -> None:
+        """Runs the tests that tests/harness/jobs.py gives to this job, or another. TEST_WORKERS overrides `workers`."""
+        worker_count = os.environ.get("TEST_WORKERS", workers)
+        self.run(f"make test-all JOB={job or self.name} TEST_WORKERS={worker_count} TEST_SEED={seed}")
 
     def install(self, *programs: str) -> None:
         """Installs missing programs if possible. Otherwise, the tests that need them skip themselves."""
@@ -95,7 +109,8 @@ class Job:
 
     def omissions(self) -> list[str]:
         """Returns the lines of the log that say what was skipped, and why."""
-        return list(dict.fromkeys(_OMISSION.findall(self.log.read_text(errors="replace"))))
+        output = _COLOR.sub("", self.log.read_text(errors="replace"))
+        return list(dict.fromkeys(_OMISSION.findall(output)))
 
     def _has(self, program: str) -> bool:
         return shutil.which(program, path=self._path) is not None
@@ -107,19 +122,38 @@ def job_in(group: str) -> Callable[[Callable[[Job], None]], object]:
     def declare(steps: Callable[[Job], None]) -> object:
         @functools.wraps(steps)
         def run(session: nox.Session) -> None:
-            session.chdir(ROOT)
             job = Job(session, group)
             _started.append(job)
             start = time.monotonic()
             try:
                 steps(job)
-                job.has_passed = True
+                job.result = "passed, WITH SKIPS" if job.omissions() else "passed"
+            except KeyboardInterrupt:
+                job.result = "INTERRUPTED"
+                raise
             finally:
                 job.duration_s = time.monotonic() - start
 
         return nox.session(name=steps.__name__.replace("_", "-"), tags=[group], venv_backend="none")(run)
 
     return declare
+
+
+def _run_logged(command: str, variables: dict[str, str], log: Path) -> int:
+    """Returns the exit code of a command. nox's own `run` would stop only the shell, and leave its children running."""
+    logged = f"{{ {command}; }} 2>&1 | tee -ai {shlex.quote(str(log))}"
+    arguments = ["bash", "-o", "pipefail", "-c", logged]
+    shell = subprocess.Popen(arguments, cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, process_group=0)
+    try:
+        return shell.wait()
+    except KeyboardInterrupt:
+        # pytest needs some time to stop its clusters, and to report the failures so far.
+        with suppress(ProcessLookupError, subprocess.TimeoutExpired, KeyboardInterrupt):
+            os.killpg(shell.pid, signal.SIGINT)
+            shell.wait(_STOP_GRACE_S)
+        with suppress(ProcessLookupError):
+            os.killpg(shell.pid, signal.SIGKILL)
+        raise
 
 
 def _install_command(program: str) -> str | None:
@@ -143,8 +177,6 @@ def _print_summary() -> None:
             print(f"\nTHE JOB {job.name} HAD TO SKIP:", *omissions, sep="\n    ")
     print(f"\n{'job':<16}{'result':<20}{'time':>8}   to repeat it")
     for job in _started:
-        success = "passed, WITH SKIPS" if job.omissions() else "passed"
-        result = success if job.has_passed else "FAILED"
-        print(f"{job.name:<16}{result:<20}{job.duration_s:>6.0f} s   {job.command}")
+        print(f"{job.name:<16}{job.result:<20}{job.duration_s:>6.0f} s   {job.command}")
     total_s = sum(job.duration_s for job in _started)
     print(f"The jobs took {total_s:.0f} s. Their logs are in {LOGS.relative_to(ROOT)}/.")

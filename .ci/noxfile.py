@@ -156,14 +156,14 @@ def seeds(job: Job) -> None:
 @job_in("search")
 def long(job: Job) -> None:
     """The remaining seeds of each loop in the tests, and the long property tests."""
-    job.run(f"make test-all JOB=long TEST_WORKERS=2 TEST_SEED={SEED}")
+    job.tests(workers=2, seed=SEED)
 
 
 @job_in("search")
 def shuffled(job: Job) -> None:
     """The default's unit tests in a new order, and with new examples from Hypothesis."""
     job.run(f"make test TEST_SEED={SEED}")
-    job.run(f"make test-all JOB=slow TEST_WORKERS=2 TEST_SEED={SEED}")
+    job.tests(workers=2, job="slow", seed=SEED)
 
 
 @job_in("search")

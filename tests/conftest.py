@@ -22,7 +22,9 @@ TESTS = Path(__file__).parent
 pytest_plugins = ["harness.documented", "harness.jobs", "harness.shared_clusters"]
 
 # A busy machine must not fail a test. Only a search tries new examples, so that every other run can be repeated.
-settings.register_profile("fixed", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "fixed", derandomize=True, print_blob=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.register_profile("search", settings.get_profile("fixed"), derandomize=False)
 settings.load_profile("fixed")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
@@ -87,7 +87,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     job = config.getoption("--job")
     if job is None or not collection_path.is_relative_to(config.rootpath / "tests"):
         return None
-    files = [collection_path] if collection_path.match("test_*.py") else collection_path.rglob("test_*.py")
+    paths = collection_path.rglob("*.py") if collection_path.is_dir() else [collection_path]
+    files = (path for path in paths if any(map(path.match, config.getini("python_files"))))
     is_needed = any(_may_have_tests_of(job, file, config.rootpath) for file in files)
     return None if is_needed else True
 
@@ -118,3 +119,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         (selected if job == selected_job else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = selected
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: Any, error: object) -> None:
+    """Fails the run if a worker has died. If that happens while it collects, pytest-xdist runs no test, and succeeds
+    (its issue 814).
+    """
+    if error:
+        node.config.pluginmanager.get_plugin("session").testsfailed += 1
