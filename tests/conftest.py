@@ -19,7 +19,7 @@ from klamm.proto.build_info import IS_COMPILED
 
 TESTS = Path(__file__).parent
 
-pytest_plugins = ["harness.documented", "harness.jobs", "harness.shared_clusters"]
+pytest_plugins = ["harness.documented", "harness.shared_clusters"]
 
 # A busy machine must not fail a test. Only a search tries new examples, so that every other run can be repeated.
 settings.register_profile(
