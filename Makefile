@@ -40,10 +40,6 @@ $(VENV)/.run: pyproject.toml | $(BIN)/python
 	@$(INSTALL) $(VENV) --editable '.[console,registry]'
 	@touch $@
 
-# Unlike pip, uv compiles no bytecode by default. The workers of the first test run would then each compile the same modules.
-# The quick tests import so few of them that compiling all would take longer.
-$(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
-
 $(VENV)/.test: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies of the quick tests"
 	@$(INSTALL) $(VENV) --editable '.[test]'
@@ -77,7 +73,7 @@ demo-failover: $(VENV)/.run  ## kill brokers and controllers under load, and che
 PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --durations 10
 PYTEST += --randomly-seed $(or $(TEST_SEED),0) $(if $(TEST_SEED),--hypothesis-profile search --hypothesis-seed $(TEST_SEED))
 
-test: $(VENV)/.test  ## run the quick tests: the core's units, one seed of each simulated world, and a real cluster
+test: $(VENV)/.test  ## run the quick tests: units of the core, one seed of each simulated world, and a real cluster
 	$(PYTEST) -n $(or $(TEST_WORKERS),2) --job quick
 
 # Tests with real processes spend much of their time waiting, so it takes three workers to keep two cores busy.

@@ -29,7 +29,7 @@ def lint(job: Job) -> None:
 @job_in("default")
 def slow(job: Job) -> None:
     """The unit tests that `make test` leaves out, and the checks of the pages and the package."""
-    job.tests(workers=2)
+    job.tests()
 
 
 @job_in("default")

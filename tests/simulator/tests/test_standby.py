@@ -8,6 +8,7 @@ import pytest
 from simulator.worlds.standby import StandbyWorld, play
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("50")
 @pytest.mark.parametrize("seed", range(20))
 def test_a_standby_never_has_done_without_the_result(seed: int) -> None:

@@ -51,7 +51,7 @@ def iterated(consumer: Consumer) -> list[ConsumerRecord]:
     return [record for record in [next(consumer, None)] if record is not None]
 
 
-@pytest.mark.job("slow")
+@pytest.mark.job("sdk")
 @pytest.mark.parametrize("read", [polled, iterated])
 def test_what_was_taken_and_not_given_out_comes_again(
     cluster: FakeCluster, read: Callable[[Consumer], list[ConsumerRecord]]

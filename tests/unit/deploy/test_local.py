@@ -15,8 +15,6 @@ from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError, NodeStartError, NodeStateError, WaitTimeoutError
 from klamm.deploy.machine.node_process import ProcessIdentity, ProcessState
 
-pytestmark = pytest.mark.job("slow")
-
 
 @contextmanager
 def _started(cluster: LocalCluster) -> Iterator[LocalCluster]:

@@ -34,7 +34,6 @@ def sample(tmp_path_factory: pytest.TempPathFactory) -> Sample:
     return write
 
 
-@pytest.mark.job("slow")
 def test_the_nodes_accept_the_samples(sample: Sample) -> None:
     combined = CombinedConfig.load(sample("node"))
     for config in (
@@ -48,7 +47,6 @@ def test_the_nodes_accept_the_samples(sample: Sample) -> None:
         assert not config.remarks
 
 
-@pytest.mark.job("slow")
 def test_topics_made_while_the_first_brokers_start_have_three_replicas(sample: Sample) -> None:
     combined = CombinedConfig.load(sample("node"))
     for broker in (BrokerConfig.load(sample("broker")), combined.broker):
@@ -58,13 +56,11 @@ def test_topics_made_while_the_first_brokers_start_have_three_replicas(sample: S
         assert controller.cluster_wide["default.replication.factor"] == "3"
 
 
-@pytest.mark.job("slow")
 def test_no_topic_is_created_on_first_use(sample: Sample) -> None:
     for broker in (BrokerConfig.load(sample("broker")), CombinedConfig.load(sample("node")).broker):
         assert not broker.auto_create_topics
 
 
-@pytest.mark.job("slow")
 def test_clusters_made_from_the_samples_get_a_name_of_their_own(sample: Sample) -> None:
     """With a wrong address, two quorums of the same name would accept each other's messages."""
     default = QUORUM_ID.default

@@ -107,6 +107,7 @@ def steps(running: PartitionCopy, source: SourceLog, count: int) -> None:
             running.take(source.fetch(position), asked_ms=1)
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(30))
 def test_the_copy_equals_the_source_whatever_fails_and_however_many_copiers_run(seed: int) -> None:
     random = Random(seed)

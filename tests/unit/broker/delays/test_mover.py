@@ -166,6 +166,7 @@ async def test_no_setting_lets_retention_delete_a_waiting_record(leader: ShareLe
         assert ladder.cluster.create_topic("other", 1, 1, **settings).error_code == ErrorCode.INVALID_CONFIG
 
 
+@pytest.mark.job("queues")
 @pytest.mark.hole("47-lost-compression")
 @with_share_leader()
 async def test_a_compressible_backlog_takes_at_most_twice_the_disk(leader: ShareLeader) -> None:

@@ -66,7 +66,6 @@ Write = tuple[Change | bool, ProducerId | None]
 """A change, perhaps in a producer's transaction, or its end: True commits it."""
 
 
-@pytest.mark.job("slow")
 def test_both_views_agree_with_a_plain_replay() -> None:
     for seed in range(25):
         random = Random(seed)

@@ -333,7 +333,6 @@ def test_a_group_id_that_is_too_long_is_refused_before_it_is_hashed(monkeypatch:
     run(scenario)
 
 
-@pytest.mark.job("slow")
 def test_others_have_their_turn_while_many_long_group_ids_are_looked_up() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         group_ids = [f"{number:032000}" for number in range(20)]
@@ -619,7 +618,6 @@ def test_a_record_that_names_a_member_twice_is_passed_over() -> None:
     run(scenario)
 
 
-@pytest.mark.job("slow")
 def test_others_have_their_turn_while_many_groups_are_described() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         names = [f"g{number}" for number in range(5_000)]

@@ -327,7 +327,6 @@ def test_deleted_groups_are_gone_with_their_offsets_for_good() -> None:
     run(scenario)
 
 
-@pytest.mark.job("slow")
 def test_a_group_with_many_offsets_is_deleted_in_pieces_or_stays() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
@@ -372,7 +371,6 @@ def test_the_offsets_that_mark_retried_dead_letters_do_not_expire() -> None:
     run(scenario)
 
 
-@pytest.mark.job("slow")
 def test_offsets_of_an_empty_group_expire_together_once_it_is_empty_long_enough() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator
@@ -393,7 +391,6 @@ def test_offsets_of_an_empty_group_expire_together_once_it_is_empty_long_enough(
     run(scenario)
 
 
-@pytest.mark.job("slow")
 def test_offsets_of_a_consumer_group_expire_once_it_is_empty_long_enough_whoever_coordinates_it() -> None:
     """Its last commit is older than the retention time when its member leaves."""
 
@@ -418,7 +415,6 @@ def test_offsets_of_a_consumer_group_expire_once_it_is_empty_long_enough_whoever
     run(scenario, config=GroupConfig(consumer=ConsumerGroupConfig(session_timeout_ms=1_800_000)))
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("member_id", ["", "stale"])
 def test_a_classic_consumer_that_never_finishes_to_join_keeps_the_offsets_of_an_empty_consumer_group(
     member_id: str,

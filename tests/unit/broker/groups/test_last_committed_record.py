@@ -267,7 +267,6 @@ async def in_the_end(world: World) -> None:
 
 @pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.job("slow")
 def test_the_current_offset_is_that_of_the_last_committed_record(seed: int) -> None:
     async def main(loop: VirtualLoop) -> World:
         return await play(loop, seed)

@@ -451,7 +451,6 @@ def test_a_static_member_comes_back_to_a_group_that_no_batch_can_take_over() -> 
 
 @pytest.mark.job("long", keep=3)
 @pytest.mark.rules("22")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(12))
 def test_no_partition_has_two_owners_while_consumers_of_both_protocols_come_and_go(seed: int) -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:

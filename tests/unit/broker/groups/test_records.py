@@ -91,7 +91,6 @@ def test_tombstones_have_no_value() -> None:
     assert (record.key, record.value) == (b"\x00\x02\x00\x01g", None)
 
 
-@pytest.mark.job("slow")
 @given(OFFSETS)
 def test_offsets_come_back(value: OffsetValue) -> None:
     record = offset_record(KEY, value)
@@ -100,7 +99,6 @@ def test_offsets_come_back(value: OffsetValue) -> None:
     assert parse_offset_value(record.value) == value
 
 
-@pytest.mark.job("slow")
 @given(GROUPS)
 def test_groups_come_back(group: GroupMetadata) -> None:
     record = group_metadata_record("grüppe", group, 5)
@@ -160,7 +158,6 @@ def test_keys_of_other_kinds_are_left_to_others() -> None:
     assert key_version(b"\x00\x05\x00\x01g\x00\x01m") == 5
 
 
-@pytest.mark.job("slow")
 @given(GROUPS, st.data())
 def test_cut_and_garbled_values_raise_the_one_error(group: GroupMetadata, data: st.DataObject) -> None:
     value = group_metadata_record("g", group, 0).value
@@ -170,7 +167,6 @@ def test_cut_and_garbled_values_raise_the_one_error(group: GroupMetadata, data: 
         parse_group_metadata(cut)
 
 
-@pytest.mark.job("slow")
 @given(st.binary(max_size=80))
 def test_any_bytes_parse_or_raise_the_one_error(data: bytes) -> None:
     for parse in (parse_key, parse_offset_value, parse_group_metadata):

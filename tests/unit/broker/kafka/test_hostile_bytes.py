@@ -40,6 +40,7 @@ def frames_of(name: str, version: int, random: Random) -> list[bytes]:
     return [header + body for body in bodies] + list(hostile(header + intact[2], random, 4))
 
 
+@pytest.mark.job("security", keep=10)
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("name", [api.name for api in APIS.values()])
 def test_hostile_bytes_harm_nobody(name: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -351,6 +351,7 @@ def test_a_log_that_was_emptied_lacks_nothing_in_the_next_process_either() -> No
     assert not second.restarted().log.compaction.is_complete_below(Offset(1))
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(20))
 def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records(seed: int) -> None:
     first = emptied_after_cleaning()

@@ -454,6 +454,7 @@ def loaded(log: PartitionLog) -> int:
     )
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("14")
 @pytest.mark.parametrize("seed", range(40))
 def test_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(seed: int) -> None:

@@ -239,7 +239,6 @@ async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_o
 
 
 @pytest.mark.work_for_users("Writing a dead letter")
-@pytest.mark.job("slow")
 @with_share_leader()
 async def test_letters_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)

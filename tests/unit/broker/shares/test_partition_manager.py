@@ -104,7 +104,6 @@ async def test_a_lone_member_is_served_at_once_and_several_share_a_write(it: Sha
 
 
 @pytest.mark.mutant("unknown_outcome_counts_as_stored")
-@pytest.mark.job("slow")
 @with_share_leader()
 async def test_a_write_is_repeated_even_after_its_acknowledgement_has_timed_out(it: ShareLeader) -> None:
     member = it.member("a")
@@ -471,7 +470,6 @@ async def test_a_second_crash_halves_what_the_member_held_in_all_partitions_even
     assert await ranges(take(it.member("b", *both), min_bytes=200)) == [(0, 7, 3)]
 
 
-@pytest.mark.job("slow")
 @with_share_leader()
 async def test_a_large_batch_waits_for_memory(it: ShareLeader) -> None:
     await it.broker.create_topic("large", [1], **{"max.message.bytes": str(2 * USUAL_BATCH_BYTES_MAX)})

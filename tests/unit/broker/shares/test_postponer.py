@@ -22,7 +22,6 @@ from klamm.cluster.security.acls import Operation, Permission
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records_pb2 import Record
 
-pytestmark = pytest.mark.job("slow")
 HOUR_MS = 3_600_000
 LIMITS = FetchLimits(1_000, False, 1 << 24, 1, 5_000)
 

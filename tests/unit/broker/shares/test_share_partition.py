@@ -165,7 +165,6 @@ def test_nothing_follows_from_a_change_before_it_is_stored() -> None:
     )
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("waiting", [10, 1_000])
 def test_the_size_of_writes_does_not_grow_with_the_records_that_wait(waiting: int) -> None:
     queue = Queue(retry_backoff_ms=1_000)

@@ -157,7 +157,6 @@ class Comparison:
         assert not deadlines or (self.machine.next_deadline_ms or 10**9) <= min(deadlines)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.rules("S3")
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**32))

@@ -330,7 +330,6 @@ def test_a_transaction_that_the_log_just_had_room_for_can_be_ended(epoch_max: in
 
 
 @pytest.mark.rules("T25")
-@pytest.mark.job("slow")
 def test_many_new_producers_at_once_get_different_ids() -> None:
     async def scenario(broker: Coordinated) -> None:
         requests = [InitProducerIdRequest(f"t{number}", 60_000) for number in range(200)]
@@ -429,7 +428,6 @@ def test_clients_cannot_make_a_broker_remember_any_number_of_transactional_ids()
     run(scenario, config=TransactionConfig(max_ids=2, transactional_id_expiration_ms=60_000))
 
 
-@pytest.mark.job("slow")
 def test_a_client_that_never_uses_an_id_again_does_not_fill_the_coordinator() -> None:
     """Flink's sink takes a new transactional id for each checkpoint, by default."""
 

@@ -158,7 +158,6 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
 
 
 @pytest.mark.rules("T6")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     "error",
     [
@@ -358,8 +357,8 @@ def test_offsets_go_to_the_group_coordinator_and_local_partitions_need_no_networ
     sending(test)
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("T6", "T16")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("seed", range(20))
 def test_every_partition_gets_its_marker_whatever_is_lost_or_moved(seed: int) -> None:
     async def test(it: Sending) -> None:

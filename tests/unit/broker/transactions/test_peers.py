@@ -169,7 +169,6 @@ def test_a_request_does_not_wait_for_the_one_before_it() -> None:
     peers(test)
 
 
-@pytest.mark.job("slow")
 def test_a_stream_is_not_read_while_too_many_of_its_requests_are_in_progress() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         broker.hangs = True

@@ -74,7 +74,6 @@ class Upgrading:
 
 
 @pytest.mark.rules("T29")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("protocols", [(1,), (1, 2)])
 @pytest.mark.parametrize("seed", range(10))
 def test_each_transaction_ends_as_the_response_to_its_producer_said(seed: int, protocols: tuple[int, ...]) -> None:

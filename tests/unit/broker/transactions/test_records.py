@@ -47,13 +47,11 @@ def value_of(state: TransactionMetadata) -> bytes:
     return value
 
 
-@pytest.mark.job("slow")
 @given(metadata())
 def test_what_is_written_is_read(state: TransactionMetadata) -> None:
     assert parse_metadata(value_of(state)) == state
 
 
-@pytest.mark.job("slow")
 @pytest.mark.rules("T6")
 @given(metadata(), st.booleans(), st.sampled_from([TransactionState.PREPARE_COMMIT, TransactionState.PREPARE_ABORT]))
 def test_a_transaction_whose_record_fits_into_a_batch_can_be_ended(
@@ -68,7 +66,6 @@ def test_a_transaction_whose_record_fits_into_a_batch_can_be_ended(
     assert parse_metadata(value_of(ongoing)) == ongoing
 
 
-@pytest.mark.job("slow")
 @given(st.text(max_size=50), metadata())
 def test_a_key_names_the_id_and_a_tombstone_has_no_value(transactional_id: str, state: TransactionMetadata) -> None:
     record, tombstone = transaction_record(transactional_id, state), transaction_record(transactional_id, None)
@@ -79,7 +76,6 @@ def test_a_key_names_the_id_and_a_tombstone_has_no_value(transactional_id: str, 
     assert tombstone.value is None
 
 
-@pytest.mark.job("slow")
 @given(metadata(), st.data())
 def test_damaged_bytes_raise_the_errors_of_the_decoder_alone(state: TransactionMetadata, data: st.DataObject) -> None:
     value = bytearray(value_of(state))

@@ -56,6 +56,7 @@ class Log:
         return b"".join(self.batches[start:end]), aborted
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("T18")
 @pytest.mark.parametrize("seed", range(20))
 def test_from_each_offset_and_with_fetches_of_any_size_exactly_the_committed_records_are_read(seed: int) -> None:

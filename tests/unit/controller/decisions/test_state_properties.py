@@ -311,7 +311,7 @@ def _key(partition: PartitionImage) -> PartitionKey:
     return (partition.topic_id, partition.partition)
 
 
-@pytest.mark.job("slow")
+@pytest.mark.job("cluster")
 @pytest.mark.rules("1", "7", "9", "19")
 def test_the_metadata_stay_valid_under_random_commands() -> None:
     run_state_machine_as_test(ControllerCommands, settings=settings(max_examples=200, stateful_step_count=40))

@@ -101,6 +101,7 @@ def test_a_snapshot_is_covered_by_what_is_committed_or_matches() -> None:
     assert not covers_snapshot(5, 1, log, 3)
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(200))
 def test_against_the_paper(seed: int) -> None:
     """Random logs: the result is that of the paper's five steps."""

@@ -55,6 +55,7 @@ def test_what_was_synced_is_read_back() -> None:
     assert journal.term_at(142) is None
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("25")
 @pytest.mark.parametrize("seed", range(150))
 def test_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed: int) -> None:

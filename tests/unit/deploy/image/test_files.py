@@ -16,8 +16,6 @@ from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
 
-pytestmark = pytest.mark.job("slow")
-
 
 def config_of(variables: Mapping[str, str]) -> CombinedConfig:
     settings = node_settings(variables)

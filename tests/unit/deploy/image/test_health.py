@@ -12,8 +12,6 @@ from pathlib import Path
 import pytest
 from klamm.deploy.image import health
 
-pytestmark = pytest.mark.job("slow")
-
 
 class Node(BaseHTTPRequestHandler):
     """Ready or not."""

@@ -101,7 +101,6 @@ def test_a_single_node_with_a_host_name_starts_and_lets_no_unauthenticated_node_
     assert one[NodeRole.BROKER] and one != other
 
 
-@pytest.mark.job("slow")
 def test_a_controller_has_the_stores_of_its_listener(tmp_path: Path) -> None:
     authority = CertificateAuthority.create("CA", time.time())
     (tmp_path / "store").write_bytes(as_jks("secret", authority.issue("node"), authority.certificate))

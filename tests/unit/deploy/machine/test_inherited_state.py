@@ -56,7 +56,6 @@ def test_variables_count_except_those_that_each_node_has_for_itself() -> None:
     assert inherited_state({TOKEN_VARIABLE: "a"}) == inherited_state({TOKEN_VARIABLE: "b"})
 
 
-@pytest.mark.job("slow")
 def test_a_program_that_begins_to_use_a_client_keeps_its_launcher() -> None:
     program = """
 import os

@@ -100,7 +100,6 @@ def test_signals_and_exit_codes_are_those_of_a_child(launcher: SharedLauncher, t
         assert process_start_time(node.pid) is None
 
 
-@pytest.mark.job("slow")
 def test_an_idle_launcher_gives_its_memory_back_and_still_reports_exit_codes(
     launcher: SharedLauncher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -121,7 +120,6 @@ def test_an_idle_launcher_gives_its_memory_back_and_still_reports_exit_codes(
     launcher.end()
 
 
-@pytest.mark.job("slow")
 def test_nodes_outlive_a_killed_launcher_and_the_next_start_makes_another(
     launcher: SharedLauncher, tmp_path: Path
 ) -> None:
@@ -139,7 +137,6 @@ def test_nodes_outlive_a_killed_launcher_and_the_next_start_makes_another(
     assert other.wait() == -signal.SIGKILL
 
 
-@pytest.mark.job("slow")
 def test_nodes_inherit_what_the_program_has_changed_since_the_launcher_began(
     launcher: SharedLauncher, tmp_path: Path
 ) -> None:
@@ -184,7 +181,6 @@ def test_what_the_launcher_refuses_is_started_without_it(launcher: SharedLaunche
         assert launcher.start(COMMAND, tmp_path / "missing", ENVIRONMENT, log) is None
 
 
-@pytest.mark.job("slow")
 def test_a_program_may_have_thousands_of_open_files(launcher: SharedLauncher, tmp_path: Path) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < 2048:
@@ -235,6 +231,5 @@ def test_it_ends_with_a_killed_program() -> None:
     wait_for(lambda: process_start_time(pid) is None, timeout_s=PROMPT_S)
 
 
-@pytest.mark.job("slow")
 def test_it_does_not_belong_to_a_fork_of_the_program(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-c", FORKS], cwd=tmp_path, env=ENVIRONMENT, check=True)

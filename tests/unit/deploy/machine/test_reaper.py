@@ -15,8 +15,6 @@ from harness.waiting import wait_for
 from klamm.deploy.machine import reaper
 from klamm.deploy.machine.node_process import ProcessIdentity, ProcessState
 
-pytestmark = pytest.mark.job("slow")
-
 OWNER = """
 import sys
 from harness.fake_cluster import fake_cluster

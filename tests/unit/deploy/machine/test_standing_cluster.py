@@ -69,7 +69,6 @@ def _start(cluster: StandingCluster) -> None:
     cluster._start_nodes(cluster.layout.nodes, timeout_s=10)
 
 
-@pytest.mark.job("slow")
 def test_a_loaded_cluster_finds_its_processes(clusters: Clusters) -> None:
     first = clusters.create()
     _start(first)
@@ -81,7 +80,6 @@ def test_a_loaded_cluster_finds_its_processes(clusters: Clusters) -> None:
     ]
 
 
-@pytest.mark.job("slow")
 def test_stop_reports_progress_and_start_keeps_the_ports(clusters: Clusters) -> None:
     cluster = clusters.create()
     _start(cluster)
@@ -155,7 +153,6 @@ def test_kafka_port_in_use_starts_nothing(clusters: Clusters) -> None:
         _start(cluster)
 
 
-@pytest.mark.job("slow")
 def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
     cluster = clusters.create()
     state = json.loads(state_path(clusters.folder).read_text(encoding="utf-8"))
@@ -183,7 +180,6 @@ def test_a_running_cluster_is_not_removed(clusters: Clusters) -> None:
         remove(clusters.folder)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("content", ["", '{"version": 99}', '{"version": 99, "processes": {"broker-1": {"pid": 1}}}'])
 def test_a_running_cluster_with_unreadable_state_is_not_removed(clusters: Clusters, content: str) -> None:
     cluster = clusters.create()
@@ -206,7 +202,6 @@ def test_processes_of_another_versions_state_count(clusters: Clusters) -> None:
         remove(clusters.folder)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("is_readable", [True, False])
 def test_removal_keeps_other_files(clusters: Clusters, is_readable: bool) -> None:
     (clusters.folder / "broker-7").mkdir(parents=True)

@@ -132,7 +132,6 @@ def test_other_tasks_run_while_the_twin_waits() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.job("slow")
 def test_waits_end_while_time_is_stopped(stop_time: Callable[[], Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.deploy.machine.waiting._LAST_CHECK_SECONDS", 0.0)
     before = time.time(), time.monotonic()

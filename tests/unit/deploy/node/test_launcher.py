@@ -12,11 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-import pytest
 from harness.described_process.__main__ import EXIT_CODE
 from klamm.deploy.machine.launch_order import LaunchOrder
-
-pytestmark = pytest.mark.job("slow")
 
 TESTS = Path(__file__).parents[3]
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(TESTS), "GRPC_VERBOSITY": "ERROR"}

@@ -528,7 +528,6 @@ def test_a_member_that_does_not_revoke_is_fenced_though_the_first_try_could_not_
     assert assigned(test.beat("b", 2)) == {"t": [0, 1]}
 
 
-@pytest.mark.job("slow")
 def test_members_whose_sessions_end_together_are_fenced_in_batches_that_the_log_takes() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
     for number in range(300):
@@ -549,7 +548,6 @@ def test_members_whose_sessions_end_together_are_fenced_in_batches_that_the_log_
     assert test.group.state is GroupState.EMPTY
 
 
-@pytest.mark.job("slow")
 def test_where_nothing_can_be_written_only_one_batch_is_tried_at_a_time() -> None:
     test = GroupUnderTest(FakeTopics({"t": 1}))
     for number in range(300):
@@ -615,7 +613,6 @@ _REQUESTS = st.builds(
 )
 
 
-@pytest.mark.job("slow")
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(_REQUESTS, st.sampled_from([0, 0, 500, 20_000])), max_size=25))
 def test_whatever_is_asked_is_answered_once_and_no_partition_has_two_owners(asked: list[tuple[Any, int]]) -> None:

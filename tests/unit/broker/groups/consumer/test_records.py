@@ -134,7 +134,6 @@ def test_unknown_tagged_fields_are_passed_over() -> None:
     assert parsed == ConsumerGroupPartitionMetadataValue((TopicMetadata(ID, "t", 3),))
 
 
-@pytest.mark.job("slow")
 @given(data=st.binary(max_size=200), version=st.sampled_from(sorted(KEY_VERSIONS)))
 def test_hostile_bytes_raise_nothing_else(data: bytes, version: int) -> None:
     try:
@@ -146,7 +145,6 @@ def test_hostile_bytes_raise_nothing_else(data: bytes, version: int) -> None:
         pass
 
 
-@pytest.mark.job("slow")
 @given(count=st.integers(min_value=1_000_000, max_value=2**31 - 1))
 def test_a_count_that_lies_allocates_nothing(count: int) -> None:
     varint = bytearray()

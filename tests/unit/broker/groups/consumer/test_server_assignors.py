@@ -76,6 +76,7 @@ def test_uniform_forgets_topics_that_are_not_subscribed_and_partitions_that_are_
     assert assigned == {"a": {T: frozenset({0})}, "b": {T: frozenset({1})}}
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(200))
 def test_uniform_is_even_and_sticky_over_random_groups(seed: int) -> None:
     dice = random.Random(seed)

@@ -81,7 +81,6 @@ def test_what_stops_a_backtracking_engine_costs_nothing(pattern: str) -> None:
     assert TopicRegex(pattern).matching(["a" * 249 for _ in range(100)]) == frozenset()
 
 
-@pytest.mark.job("slow")
 def test_what_costs_too_much_is_refused() -> None:
     with pytest.raises(InvalidTopicRegexError, match="too long"):
         TopicRegex(COSTLY).matching(random_names(1_000))
@@ -103,7 +102,6 @@ def test_the_time_is_checked_after_each_name(monkeypatch: pytest.MonkeyPatch) ->
     assert len(matched) == 1
 
 
-@pytest.mark.job("slow")
 def test_honest_expressions_cost_little_however_many_topics_there_are() -> None:
     names = [f"com.example.production.eu-1.{number % 97}.orders-and-payments.v{number}" for number in range(10_000)]
     some = names[::100]
@@ -149,7 +147,6 @@ def _random_pattern(dice: random.Random, depth: int) -> str:
     return f"({inner})" if kind == 4 else inner + dice.choice(atoms)
 
 
-@pytest.mark.job("slow")
 def test_it_agrees_with_python_where_both_know_the_syntax() -> None:
     dice = random.Random(848)
     names = ["".join(dice.choices("ab1_.-A", k=dice.randrange(1, 6))) for _ in range(200)]
@@ -159,7 +156,6 @@ def test_it_agrees_with_python_where_both_know_the_syntax() -> None:
         assert TopicRegex(pattern).matching(names) == expected, pattern
 
 
-@pytest.mark.job("slow")
 @given(st.text(alphabet="ab()[]{}*+?|\\^$.-,:PQEdwpLx123<>i ", max_size=30))
 def test_hostile_patterns_raise_nothing_else(pattern: str) -> None:
     try:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-import pytest
 from harness.replicated_state_log import ReplicatedStateLog
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -26,7 +25,6 @@ def pairs(assigned: Mapping[str, Partitions]) -> set[tuple[object, ...]]:
     return {(member, topic, number) for member, each in assigned.items() for topic in each for number in each[topic]}
 
 
-@pytest.mark.job("slow")
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(COUNTS, SUBSCRIPTIONS), min_size=1, max_size=3))
 def test_any_change_ends_in_a_complete_and_even_assignment(

@@ -460,7 +460,6 @@ def test_a_replaced_coordinator_confirms_no_repeated_write() -> None:
     run(scenario, brokers=(1, 2))
 
 
-@pytest.mark.job("slow")
 def test_many_partitions_take_one_append_and_the_largest_snapshots_fit() -> None:
     async def scenario(world: World) -> None:
         assert await world.join() is NONE

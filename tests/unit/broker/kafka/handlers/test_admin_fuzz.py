@@ -115,7 +115,7 @@ class ElsewhereCoordinator:
         return ProducerResult(ErrorCode.NOT_COORDINATOR)
 
 
-@pytest.mark.job("slow")
+@pytest.mark.job("security", keep=10)
 @pytest.mark.parametrize("authorization", AUTHORIZATIONS)
 @pytest.mark.parametrize("name", CALLS)
 def test_any_request_is_answered(name: str, authorization: Authorization) -> None:

@@ -238,7 +238,6 @@ def described(schema: Any, version: int, cluster: MetadataCluster, topic: TopicI
     )
 
 
-@pytest.mark.job("slow")
 def test_what_was_encoded_holds_until_the_topic_or_the_brokers_change() -> None:
     cluster = cluster_of(1, 2)
     for name in ("a", "b"):
@@ -267,7 +266,6 @@ def delete_command(name: str) -> Any:
     return DeleteTopicsCommand(topics=[TopicReference(name=name)])
 
 
-@pytest.mark.job("slow")
 def test_thousands_of_topics_do_not_hold_up_others() -> None:
     cluster = cluster_of(1)
     cluster.create_topic("a", 1, 1)

@@ -55,7 +55,6 @@ def test_every_version_appends_and_answers_offsets(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 def test_each_partition_has_its_own_error(tmp_path: Path) -> None:
     async def test(broker: OneBroker, client: KafkaClient) -> None:
         await broker.create_topic("t", *[[1]] * 12)

@@ -23,7 +23,6 @@ def response(name: str, version: int, **values: Any) -> Any:
     return make(kind, **values)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", versions_of("sasl_handshake"))
 @given(error=ERRORS, mechanisms=st.lists(TEXTS, max_size=5).map(tuple))
 def test_handshakes(version: int, error: ErrorCode, mechanisms: tuple[str, ...]) -> None:
@@ -31,7 +30,6 @@ def test_handshakes(version: int, error: ErrorCode, mechanisms: tuple[str, ...])
     assert over_the_wire(sasl_handshake.encode_response(error, mechanisms), type(wanted)) == over_the_wire(wanted)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", versions_of("sasl_authenticate"))
 @given(
     error=ERRORS,

@@ -282,7 +282,6 @@ async def test_errors_of_partitions_name_the_leader(it: ShareLeader) -> None:
         assert errors(await member.fetch(share_session_epoch=0)) == [ErrorCode.unknown_topic_id]
 
 
-@pytest.mark.job("slow")
 @with_share_leader(authorization=Authorization(enabled=True))
 async def test_rights_are_checked_at_each_request_and_after_a_wait(it: ShareLeader) -> None:
     group = access_rights.entry(Operation.READ, ResourceType.GROUP, GROUP)

@@ -90,7 +90,6 @@ def begun(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     return event
 
 
-@pytest.mark.job("slow")
 def test_a_partition_named_twice_keeps_its_order(tmp_path: Path) -> None:
     """The second batch needs no preparation, but the first one in the same request does."""
 
@@ -108,7 +107,6 @@ def test_a_partition_named_twice_keeps_its_order(tmp_path: Path) -> None:
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 def test_another_connection_is_answered_before_many_records_are_looked_through(
     tmp_path: Path, begun: asyncio.Event
 ) -> None:
@@ -170,7 +168,6 @@ def test_another_connection_is_answered_while_a_large_batch_is_compressed_again(
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 def test_what_comes_behind_a_slow_batch_of_its_partition_is_appended_behind_it(tmp_path: Path) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as client, served.client() as other:
@@ -213,7 +210,6 @@ def test_another_partition_does_not_wait_and_one_request_may_have_both(tmp_path:
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("topic", ["plain", "compacted"])
 def test_sequences_behind_a_slow_batch_are_not_missed_and_its_retry_is_a_duplicate(tmp_path: Path, topic: str) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
@@ -234,7 +230,6 @@ def test_sequences_behind_a_slow_batch_are_not_missed_and_its_retry_is_a_duplica
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 def test_a_slow_batch_that_cannot_be_taken_is_refused_alone(tmp_path: Path) -> None:
     async def test(broker: OneBroker, served: Serving) -> None:
         async with served.client() as client:

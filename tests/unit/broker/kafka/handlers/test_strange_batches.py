@@ -25,7 +25,6 @@ def stored(broker: OneBroker, topic: str, offset: int) -> bytes:
     return bytes(data[position : position + header.size_bytes])
 
 
-@pytest.mark.job("slow")
 def test_each_batch_is_answered_as_kafka_answers_it(tmp_path: Path) -> None:
     async def main() -> None:
         async with one_broker(tmp_path) as (broker, served), served.client() as client:

@@ -153,7 +153,6 @@ def test_partitions_are_added_in_the_order_of_the_request(version: int) -> None:
     assert topic.results_by_partition[0].partition_error_code.value == (90 if version >= 2 else 47)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("version", [4, 5])
 def test_brokers_of_apache_kafka_ask_about_many_transactions(version: int) -> None:
     made, coordinator = handlers([ErrorCode.NONE, ErrorCode.INVALID_TXN_STATE])
@@ -213,7 +212,6 @@ def test_markers_are_written_and_answered_in_the_order_of_the_request(version: i
     ]
 
 
-@pytest.mark.job("slow")
 def test_markers_that_no_log_could_hold_are_refused() -> None:
     made, _ = handlers()
     marker = {"producer_id": 5, "transaction_result": True, "coordinator_epoch": 0}

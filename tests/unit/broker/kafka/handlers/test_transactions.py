@@ -90,7 +90,6 @@ def test_every_version_of_produce_writes_in_transactions_by_its_own_rules(tmp_pa
     run(tmp_path, test)
 
 
-@pytest.mark.job("slow")
 @pytest.mark.parametrize("isolation", [0, 1])
 def test_every_version_of_fetch_names_the_aborted_transactions(tmp_path: Path, isolation: int) -> None:
     async def test(broker: OneBroker, client: KafkaClient, _: ObedientCoordinator) -> None:

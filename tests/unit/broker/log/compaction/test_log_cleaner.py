@@ -583,6 +583,7 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
     return disk.disk, disk.clock, before
 
 
+@pytest.mark.job("recovery", keep=1)
 @pytest.mark.rules("18")
 @pytest.mark.job("slow")
 @pytest.mark.parametrize(

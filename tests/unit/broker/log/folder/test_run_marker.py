@@ -57,6 +57,7 @@ def test_after_kill_9_the_epoch_of_the_process_is_known() -> None:
     assert opened(disk).killed_broker_epoch == 7
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", range(20))
 def test_after_a_power_cut_the_epoch_of_the_process_is_unknown(seed: int) -> None:

@@ -55,6 +55,7 @@ def _check_prefix(log: PartitionLog, intact: bytes) -> None:
     assert offsets(content(log))[-1] == (before, before + 1)
 
 
+@pytest.mark.job("recovery")
 @pytest.mark.rules("18")
 def test_kill_at_every_byte_leaves_a_prefix() -> None:
     intact, log = _expected(12)
@@ -82,6 +83,7 @@ def test_kill_at_every_byte_leaves_a_prefix() -> None:
     assert previous > 0
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(60))
 def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
@@ -125,6 +127,7 @@ def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_
     assert checkpoints[0] == (log.log_end_offset, intact)
 
 
+@pytest.mark.job("long", keep=10)
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(20))
 def test_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
@@ -158,6 +161,7 @@ def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flus
     _check_prefix(again, intact)
 
 
+@pytest.mark.job("recovery")
 @pytest.mark.rules("18")
 def test_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
     intact, expected = _expected()
