@@ -101,12 +101,17 @@ def test_a_failed_start_leaves_nothing_open(step: str, tmp_path: Path, monkeypat
                 await server.start()
             await server.stop()
             if step in AFTER_REGISTRATION:
-                # A cancelled stream keeps the connection of its closed channel until the call object is freed.
                 del server
-                gc.collect()
+
+            def count_left_open() -> int:
+                if step in AFTER_REGISTRATION:
+                    # A cancelled stream keeps the connection of its closed channel until the call object is freed,
+                    # which is possible only once gRPC has completed the cancellation.
+                    gc.collect()
+                return len(open_files_and_sockets() - open_before)
 
             kept_by_grpc = 1 if step in WHILE_GRPC_IS_ONLY_BOUND else 0
-            await until(lambda: len(open_files_and_sockets() - open_before) <= kept_by_grpc)
+            await until(lambda: count_left_open() <= kept_by_grpc)
         await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
 
         logs = open_logs(tmp_path)  # this fails if the folder is still locked
