@@ -175,13 +175,22 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         raise StopAsyncIteration if is_loop else ConsumerStoppedError(core.closed_reason)
 
     async def _take(
-        self, timeout_ms: float, max_records: int | None, only: Only = (), task: _Task = None, *, raw: bool = False
+        self,
+        timeout_ms: float,
+        max_records: int | None,
+        only: Only = (),
+        task: _Task = None,
+        *,
+        raw: bool = False,
+        evenly: bool = False,
     ) -> Polled:
         core = self._of_core()
         caller = core.callers.for_read(task or asyncio.current_task())
         records_max = self._records_max(max_records)
 
         async def take() -> Polled:
+            if evenly:
+                return core.fetched.take_evenly(caller, records_max)
             if raw or core.deserializer is None:
                 return core.fetched.take(caller, records_max, only)
             if core.deserializer.is_async:
@@ -223,18 +232,32 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         producer: AsyncProducer | None = None,
         *,
         dead_letter_topic: str | None = None,
-        attempts: int = 3,
+        attempts: int = 9,
         retry_backoff_ms: int = 100,
         max_consecutive_failures: int = 10,
+        concurrency: int = 1,
     ) -> None:
         """Awaits `handler` for each record and commits it, as `Consumer.run` does.
 
-        A cancellation interrupts the current record, which stays uncommitted.
+        A cancellation interrupts the running handlers, whose records stay uncommitted.
+
+        :param concurrency: how many records may be handled at once, each in its own task. Records with the same
+            partition and key are handled one after the other, in order. `max_poll_records` also limits this number.
+        :raises IllegalStateError: the handler has not awaited a send
         """
         options = RunOptions(
-            handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=True
+            handler,
+            producer,
+            dead_letter_topic,
+            attempts,
+            retry_backoff_ms,
+            max_consecutive_failures,
+            is_async=True,
+            concurrency=concurrency,
         )
-        service = ServiceLoop(self._readable_core(), self._group("run"), self._take, options)
+        # A single partition may have too few keys to keep all tasks busy.
+        take = partial(self._take, evenly=concurrency != 1)
+        service = ServiceLoop(self._readable_core(), self._group("run"), take, options)
         try:
             with stopped_by_signals(service.stop):
                 await self._drive(service.steps())

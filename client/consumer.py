@@ -127,7 +127,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         producer: Producer | None = None,
         *,
         dead_letter_topic: str | None = None,
-        attempts: int = 3,
+        attempts: int = 9,
         retry_backoff_ms: int = 100,
         max_consecutive_failures: int = 10,
     ) -> None:
@@ -150,10 +150,11 @@ class Consumer(ConsumerBase, Generic[V, K]):
             with orders, invoices:
                 orders.run(bill, invoices, dead_letter_topic="orders.dead")
 
-        :param handler: does the work for one record, and raises an exception if that fails
+        :param handler: does the work for one record, and raises an exception if that fails. After a `BadRecordError`,
+            the record gets no further attempt. A `RetriableError` uses up none.
         :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param dead_letter_topic: gets the records that cannot be read or handled; without it, their error is raised
-        :param attempts: how often the handler may fail for one record
+        :param attempts: how often the handler may fail for one record. The default lasts for about 25 seconds.
         :param retry_backoff_ms: the first pause between attempts, in milliseconds. It doubles up to 30 seconds.
         :param max_consecutive_failures: if this many records in a row use up their attempts, the last error is raised
         :raises ProducerFencedError: another producer has taken over the `transactional_id`

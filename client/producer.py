@@ -19,6 +19,7 @@ from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore
+from .produce.unawaited import must_be_awaited
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
@@ -287,6 +288,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
                 await self.close(0)  # `async with` would not close it
                 raise
 
+    @must_be_awaited
     async def send(
         self,
         topic: str,
@@ -356,6 +358,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
                 await core.wait_for_memory(remaining_ms)
         return cast("AsyncDeliveryFuture", future)
 
+    @must_be_awaited
     async def send_and_wait(
         self,
         topic: str,

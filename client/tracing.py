@@ -39,6 +39,7 @@ from .consume.fetched_records import Polled
 from .consumer import Consumer as PlainConsumer
 from .consumer_record import K, V
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture, observe
+from .produce.unawaited import must_be_awaited
 from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
 from .share_consumer import AsyncShareConsumer as PlainAsyncShareConsumer
@@ -144,6 +145,7 @@ class Producer(PlainProducer[V, K]):
 class AsyncProducer(PlainAsyncProducer[V, K]):
     """A `klamm.client.AsyncProducer` with the same spans."""
 
+    @must_be_awaited
     async def send(
         self,
         topic: str,

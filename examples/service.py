@@ -5,7 +5,7 @@ It places three orders for itself, and stops after the last one. A real service 
 
 import uuid
 
-from klamm.client import Consumer, ConsumerRecord, Producer
+from klamm.client import BadRecordError, Consumer, ConsumerRecord, Producer
 from pydantic import BaseModel
 
 PRICES = {"tea": 350, "milk": 120}
@@ -32,7 +32,6 @@ orders = Consumer(
     group_id="service-billing",
     value_type=Order,
     auto_offset_reset="earliest",
-    isolation_level="read_committed",
 )
 invoices = Producer(value_type=Invoice, transactional_id="service-billing-1")
 
@@ -40,12 +39,14 @@ invoices = Producer(value_type=Invoice, transactional_id="service-billing-1")
 def bill(record: ConsumerRecord[Order]) -> None:
     order = record.value
     print(f"billing {order.item}")
+    if order.item not in PRICES:
+        raise BadRecordError(f"{order.item} has no price", record)  # any other error would be retried first
     invoices.send("service-invoices", Invoice(order=order.id, cents=PRICES[order.item]), key=record.key)
     if order.id == LAST_ID:
         orders.wakeup()
 
 
 with orders, invoices:
-    orders.run(bill, invoices, dead_letter_topic="service-orders.dead", attempts=3)
+    orders.run(bill, invoices, dead_letter_topic="service-orders.dead")
 
 print("To see the dead letter, run: klamm queues dead-letters service-billing --topic service-orders.dead")

@@ -267,6 +267,8 @@ class BadRecordError(KafkaError):
     """A key or value cannot be deserialized. The error has the raw `record`, its `topic`, `partition` and `offset`.
 
     A consumer stays at this record until you seek past it. `__cause__` is the error of the deserializer.
+
+    The handler of a service can raise it too, to make a dead letter of a record that can never succeed.
     """
 
     error_code = ErrorCode.INVALID_RECORD

@@ -6,6 +6,7 @@ loop or a deserializer, are held by their partition until they are handed out.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection
 from functools import partial
 
@@ -55,6 +56,10 @@ class FetchedRecords:
         """
         # With the garbage collector running, a poll took 50% longer.
         return without_collector(partial(self._take, caller, records_max, only, hold=False, reader=reader))
+
+    def take_evenly(self, caller: Caller, records_max: int) -> Polled:
+        """Returns raw records as `take` does, but gives each partition that has records the same share."""
+        return without_collector(partial(self._take, caller, records_max, (), hold=False, evenly=True))
 
     def take_deserialized(
         self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only = ()
@@ -137,7 +142,14 @@ class FetchedRecords:
         return without_collector(partial(self._take, caller, records_max, only, hold=True))
 
     def _take(
-        self, caller: Caller, records_max: int, only: Only, *, hold: bool, reader: BatchReader | None = None
+        self,
+        caller: Caller,
+        records_max: int,
+        only: Only,
+        *,
+        hold: bool,
+        reader: BatchReader | None = None,
+        evenly: bool = False,
     ) -> Polled:
         polled: Polled = {}
         remaining = records_max
@@ -145,12 +157,15 @@ class FetchedRecords:
             reader = CursorReader() if IS_COMPILED else CodecReader()
         with self._assignment.lock:
             should_fetch = self._ask_for(only)
-            for partition, position in list(self._assignment.order.items()):
-                if not self._is_readable(position, only):
-                    continue
+            readable = [position for position in self._assignment.order.values() if self._is_readable(position, only)]
+            if evenly:  # the fullest come last, and get what the others leave of their shares
+                readable = sorted(readable[:records_max], key=lambda position: position.buffered_bytes)
+            for number, position in enumerate(readable):
+                partition = position.topic_partition
                 before = caller.taken[partition] = Place.of(position)
+                wanted = math.ceil(remaining / (len(readable) - number)) if evenly else remaining
                 try:
-                    records = position.take(remaining, reader, check_crc=self._config.check_crcs)
+                    records = position.take(wanted, reader, check_crc=self._config.check_crcs)
                 except KafkaError as error:
                     if position.awaits_committed:
                         self._look_up()  # again, because this is the error of the last attempt

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import takewhile
 from typing import Final
 
 from ...proto import errors
@@ -60,11 +62,20 @@ class Suspect:
     """
 
     attempts: int = 0  # those that have failed through the record's own fault
+    early_attempts: int = 0  # those of them that were made while an earlier record was failing too
+    may_retry_early: bool = False
     retry_at_ms: float = 0
+    successes_before: int = 0  # how many calls of the handler had succeeded when this record first failed
     final_error: Exception | None = None  # set when the record gets no further attempt
-    is_unreadable: bool = False
+    is_bad: bool = False  # a deserializer or the handler has said that it can never succeed
     is_too_large_to_copy: bool = False
     slow_calls: int = 0  # the calls that took so long that they could not be committed
+    slow_reason: str = ""  # set if the last call was one of them
+
+    def forget_early_attempts(self) -> None:
+        """Gives the record back the attempts that it would still have without concurrency."""
+        self.attempts -= self.early_attempts
+        self.early_attempts = 0
 
 
 class Suspects:
@@ -73,13 +84,23 @@ class Suspects:
     def __init__(self) -> None:
         self._by_identity: dict[tuple[str, int, int, int], Suspect] = {}
 
+    def before_first(self, records: Sequence[ConsumerRecord]) -> Sequence[ConsumerRecord]:
+        """Returns the records that come before the first suspect."""
+        if not self._by_identity:
+            return records
+        return list(takewhile(lambda record: self.get(record) is None, records))
+
     def get(self, record: ConsumerRecord) -> Suspect | None:
         """Returns the record's entry, if it has one."""
-        return self._by_identity.get(_identity(record))
+        return self._by_identity.get(_identity(record)) if self._by_identity else None
 
     def add(self, record: ConsumerRecord) -> Suspect:
         """Returns the record's entry, and creates it if necessary."""
         return self._by_identity.setdefault(_identity(record), Suspect())
+
+    def forget(self, record: ConsumerRecord) -> None:
+        """Removes the record's entry, if it has one."""
+        self._by_identity.pop(_identity(record), None)
 
     def forget_before(self, offsets: Offsets) -> None:
         """Removes the entries of the records before these committed offsets."""

@@ -4,8 +4,10 @@ The records of a poll are handled in rounds, each of which ends with a commit. T
 
 * An offset is committed only when everything that was sent for the records before it is stored.
 * Before each poll, the consumer goes back to its last commit. A rebalance therefore never meets unfinished work.
+* A round ends only when all of its handlers have. Cancelling one would not stop a thread that it has started.
 * If the handler fails in a transaction, the transaction is aborted, because the handler may have sent already. The
   records before the failed one are then handled again, and committed without it.
+* The pauses before retries lie between the rounds, so they keep no transaction open.
 * Only a record's own fault uses up its attempts (see `failures.py`).
 """
 
@@ -14,33 +16,38 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
-from ...proto.errors import KafkaError, KafkaTimeoutError, WakeupError
+from ...proto.errors import KafkaError, WakeupError
 from ...proto.identifiers import TopicPartition
+from ..consume.async_membership import drive
 from ..consume.consumer_core import ConsumerCore
 from ..consume.group.consumer_group import ConsumerGroup
 from ..consume.group.member_state import MemberState
 from ..consume.group.rebalance import InUserCode, OnLoop, Steps
 from ..network.backoff import client_backoff
 from ..network.locks import interrupt_safe
+from ..structs import ConsumerRecord
 from .attempts import Attempts
 from .backlog import Backlog
 from .commits import PlainCommits, TransactionalCommits
-from .failures import Fault, fault_of
+from .failures import Fault, Suspect, fault_of
 from .options import RunOptions
+from .round import Round
+from .watchdog import CHECK_INTERVAL_MS, STOP_TIMEOUT_S, Watchdog
 
 logger = logging.getLogger(__name__)
 
 _ROUND_MS: Final = 100
 """A round takes no further record after this time."""
-_WAIT_MS: Final = 100
-"""A service that waits checks this often whether it must stop."""
+_CONCURRENT_ROUND_MS: Final = 500
+"""The same with concurrency, where most slots are idle while a round waits for its last handlers."""
+_QUEUED_PER_KEY_MAX: Final = 3
+"""More would let the records of one slow key delay the commit of all others, and a stop."""
 _OUTAGE_PAUSE_MS_MAX: Final = 5000
-_STOP_TIMEOUT_S: Final = 5
-"""How long a service that must stop waits for its last commit, and then for an abort. The cluster may be down."""
 
 _claim_lock: Final = interrupt_safe(threading.Lock())  # two threads must not both find that a client is free
 
@@ -60,7 +67,7 @@ class ServiceLoop:
             self._mark_clients(runs_service=True)
         self._group = group
         self._clock = core.cluster.clock
-        self._poll = InUserCode(partial(take, _WAIT_MS, None, raw=True), ())
+        self._poll = InUserCode(partial(take, CHECK_INTERVAL_MS, None, raw=True), ())
         self._commits: PlainCommits | TransactionalCommits
         if producer is None or producer.transactions is None:
             self._commits = PlainCommits(group, core.reads, producer)
@@ -69,6 +76,10 @@ class ServiceLoop:
         self._is_transactional = isinstance(self._commits, TransactionalCommits)
         self._had_auto_commits = group.offsets.auto_commits
         self._backlog = Backlog(core.assignment, {})
+        self._concurrency = options.concurrency
+        self._last_round_ms = 0
+        self._unfinished_round: Round | None = None
+        self._watchdog = Watchdog(core.loop, lambda: self._must_stop)
         self._attempts = Attempts(core, options)
         self._outages = client_backoff(core.cluster.random, max_ms=_OUTAGE_PAUSE_MS_MAX, patience=1)
         self._started_partitions: set[TopicPartition] = set()
@@ -77,7 +88,7 @@ class ServiceLoop:
     def steps(self) -> Steps:
         """Handles records until the service is stopped."""
         logger.info("service_started group=%s", self._group.member.group_id)
-        yield self._wait_for(self._commits.take_over)
+        yield self._wait_for(self._start)
         while not self._must_stop:
             try:
                 yield from self._handle_one_poll()
@@ -86,17 +97,20 @@ class ServiceLoop:
             except Exception as error:
                 if fault_of(error) is not Fault.OUTAGE:
                     raise
-                logger.warning("service_interrupted group=%s error=%r", self._group.member.group_id, error)
+                reason = repr(error) if isinstance(error, KafkaError) else type(error).__name__
+                logger.warning("service_interrupted group=%s error=%s", self._group.member.group_id, reason)
                 yield from self._pause_until(self._clock.monotonic_ms() + self._outages.next_ms())
             self._commits.rewind()
 
     async def finish(self) -> None:
         """Leaves the consumer at its last commit and the producer without a transaction, also after a cancellation."""
+        self._watchdog.close()
+        unfinished = self._unfinished_round
         try:
-            async with asyncio.timeout(_STOP_TIMEOUT_S):
+            async with asyncio.timeout(STOP_TIMEOUT_S):
                 try:
-                    if self._backlog.handled and not self._is_transactional:
-                        await self._end_round(commits=True)
+                    if unfinished is not None and unfinished.handled and not self._is_transactional:
+                        await self._end_round(unfinished)
                 finally:
                     self._commits.rewind()
                 await self._commits.abort()
@@ -108,8 +122,12 @@ class ServiceLoop:
             self._group.offsets.auto_commits = self._had_auto_commits and not self._is_transactional
 
     def stop(self) -> None:
-        """Ends the steps after the current record. A signal handler can call it."""
+        """Ends the steps after the records that have been admitted. A signal handler can call it."""
         self._is_stopping = True
+
+    async def _start(self) -> None:
+        self._watchdog.start()
+        await self._commits.take_over()
 
     def _mark_clients(self, *, runs_service: bool) -> None:
         self._core.runs_service = runs_service
@@ -128,29 +146,13 @@ class ServiceLoop:
         """Waits without leaving the group. A stop or a rebalance ends the wait early."""
         while (remaining_ms := end_ms - self._clock.monotonic_ms()) > 0:
             self._show_life()
-            yield OnLoop(partial(asyncio.sleep, min(remaining_ms, _WAIT_MS) / 1000))
+            yield OnLoop(partial(asyncio.sleep, min(remaining_ms, CHECK_INTERVAL_MS) / 1000))
             if not self._may_work:
                 return
 
     def _wait_for(self, call: Callable[[], Awaitable[object]]) -> OnLoop:
         """Returns a step that waits for the cluster, but not for long once the service must stop."""
-
-        async def expire_after_stop(scope: asyncio.Timeout) -> None:
-            while not self._must_stop:  # noqa: ASYNC110  # signal handlers and other threads only set flags
-                await asyncio.sleep(_WAIT_MS / 1000)
-            scope.reschedule(self._core.loop.time() + _STOP_TIMEOUT_S)
-
-        async def wait() -> object:
-            try:
-                async with asyncio.timeout(None) as scope:
-                    watcher = asyncio.create_task(expire_after_stop(scope))
-                    return await call()
-            except TimeoutError:
-                raise KafkaTimeoutError("the service must stop, and the cluster does not respond") from None
-            finally:
-                watcher.cancel()
-
-        return OnLoop(wait)
+        return OnLoop(partial(self._watchdog.wait_for, call))
 
     def _show_life(self) -> None:
         self._group.member.last_poll_ms = self._clock.monotonic_ms()
@@ -165,20 +167,43 @@ class ServiceLoop:
         backlog = self._backlog = Backlog(self._core.assignment, polled)
         # With a cooperative assignor, records also arrive during a rebalance, when they could not be committed.
         while polled and self._is_joining and self._may_work:
-            yield from self._pause_until(self._clock.monotonic_ms() + _WAIT_MS)
+            yield from self._pause_until(self._clock.monotonic_ms() + CHECK_INTERVAL_MS)
         if self._is_joining or not self._may_work:
             return
         if self._core.config.auto_offset_reset == "latest":
             yield self._wait_for(self._commit_start_offsets)
-        if not polled and backlog.handled_offsets():
-            yield from self._round()
+        if not polled and backlog.offsets_after({}):
+            yield from self._run_round([])
+        suspects = self._attempts.suspects
         while backlog.has_next and self._may_work:
-            record = backlog.waiting[0]
-            if (suspect := self._attempts.suspects.get(record)) is not None:
-                self._attempts.check_may_continue(record, suspect)
-                yield from self._pause_until(suspect.retry_at_ms)
-            if self._may_work:
-                yield from self._round()
+            first = backlog.waiting[0]
+            if (suspect := suspects.get(first)) is None:
+                yield from self._run_round(suspects.before_first(backlog.waiting))
+            else:
+                yield from self._retry(first, suspect)
+
+    def _retry(self, first: ConsumerRecord, suspect: Suspect) -> Steps:
+        """Waits until the pause of a failed record is over, and retries the records that are due by then."""
+        self._attempts.check_may_continue(first, suspect)
+        if suspect.final_error is not None and not suspect.is_bad and self._attempts.guard.needs_trial:
+            yield from self._try_new_records()
+            self._attempts.check_may_continue(first, suspect)
+        early_retries = self._attempts.early_retries(self._backlog.first_of_each_key()[1:])
+        yield from self._pause_until(min([suspect.retry_at_ms, *(due_ms for _, due_ms in early_retries)]))
+        now_ms = self._clock.monotonic_ms()
+        due_records = [record for record, due_ms in early_retries if due_ms <= now_ms]
+        if due_records and self._may_work:
+            yield from self._run_round(due_records, is_early=True)
+        if suspect.retry_at_ms <= now_ms and self._may_work:
+            self._attempts.prepare_retry(suspect, self._backlog.waiting)
+            yield from self._run_round([first])
+
+    def _try_new_records(self) -> Steps:
+        """Finds out whether the handler still works for records that have not failed yet."""
+        suspects = self._attempts.suspects
+        new_records = [record for record in self._backlog.first_of_each_key() if suspects.get(record) is None]
+        yield from self._run_round(new_records, is_early=True)
+        self._attempts.guard.trial_ended(sum(suspects.get(record) is not None for record in new_records))
 
     @property
     def _is_joining(self) -> bool:
@@ -194,54 +219,102 @@ class ServiceLoop:
             await self._commits.commit(starts)
             self._started_partitions.update(starts)
 
-    def _round(self) -> Steps:
+    def _run_round(self, records: Sequence[ConsumerRecord], *, is_early: bool = False) -> Steps:
+        """Handles as many of the records as fit into a round, and commits them if that is possible.
+
+        :param is_early: they are handled while an earlier record is still failing (see `attempts.py`)
+        """
         yield OnLoop(self._commits.begin)
-        failure = None
+        self._watchdog.blocked_ms = 0
+        began_ms = self._clock.monotonic_ms()
+        work = self._unfinished_round = self._new_round(records, began_ms)
+        if self._concurrency > 1:
+            yield OnLoop(partial(self._handle_in_tasks, work))
+        else:
+            while (record := work.next_record()) is not None:
+                yield from self._handle(work, record)
+        self._last_round_ms = self._clock.monotonic_ms() - began_ms
+        yield from self._settle(work, is_early=is_early)
+
+    def _new_round(self, records: Sequence[ConsumerRecord], began_ms: int) -> Round:
+        end_ms = began_ms + (_CONCURRENT_ROUND_MS if self._concurrency > 1 else _ROUND_MS)
+
+        def may_admit(record: ConsumerRecord) -> bool:
+            return self._clock.monotonic_ms() < end_ms and self._may_work and self._backlog.is_active(record)
+
+        # Each call of a slow handler may be in time, but not several in a row.
+        has_time_for_queues = self._last_round_ms * (_QUEUED_PER_KEY_MAX + 1) < self._attempts.time_limit_ms
+        queued_max = _QUEUED_PER_KEY_MAX if has_time_for_queues else 0
+        return Round(records, may_admit, concurrency=self._concurrency, queued_per_key_max=queued_max)
+
+    async def _handle_in_tasks(self, work: Round) -> None:
+        """Gives each record a task, and returns when all have ended."""
+        running: set[asyncio.Task[None]] = set()
+        ended: asyncio.Queue[asyncio.Task[None]] = asyncio.Queue()
+        # A TaskGroup would ignore a handler that raises CancelledError, and its record would be repeated for ever.
         try:
-            yield from self._handle_records()
-        except Exception as error:  # noqa: BLE001  # a handler can raise anything
-            failure = error
-        failed = [] if failure is None else [self._backlog.waiting[0]]
-        involved = self._backlog.handled + failed
-        commits = failure is None or not self._is_transactional
-        send_failure = yield self._wait_for(partial(self._end_round, commits=commits))
-        if send_failure is not None:
-            # Any record of the round may have caused it, and the handler's error may be only a consequence.
-            self._attempts.failed(involved, send_failure)
-        elif failure is not None:
-            self._attempts.failed(failed, failure)
+            while True:
+                while (record := work.next_record()) is not None:
+                    task = asyncio.create_task(drive(self._handle(work, record)))
+                    task.add_done_callback(ended.put_nowait)
+                    running.add(task)
+                if not running:
+                    return
+                task = await ended.get()
+                running.remove(task)
+                task.result()
+        finally:
+            for task in running:
+                task.cancel()
+            await asyncio.gather(*running, return_exceptions=True)
 
-    def _handle_records(self) -> Steps:
-        """Handles the records of a round. If it raises an error, that is about the first waiting record."""
-        backlog = self._backlog
-        end_ms = self._clock.monotonic_ms() + _ROUND_MS
-        while backlog.has_next and self._may_work:
-            record = backlog.waiting[0]
-            suspect = self._attempts.suspects.get(record)
-            if suspect is not None and backlog.handled:
-                return
-            self._show_life()
-            if not (yield from self._attempts.handle(record, suspect)):
-                return
-            backlog.handled.append(backlog.waiting.popleft())
-            if suspect is not None or self._clock.monotonic_ms() >= end_ms:
-                return
-
-    async def _end_round(self, *, commits: bool) -> KafkaError | None:
-        """Commits or aborts the round. If a send has failed, it aborts in any case, and returns the error."""
-        backlog = self._backlog
+    def _handle(self, work: Round, record: ConsumerRecord) -> Steps:
         self._show_life()
         try:
-            send_failure = await self._commits.flush()
-            if send_failure is not None or not commits:
-                await self._commits.abort()
-                return send_failure
-            offsets = backlog.handled_offsets()
-            await self._commits.commit(offsets)
-            self._attempts.committed(backlog.handled, offsets)
-            if offsets:
-                self._outages.reset()
-            backlog.handled.clear()
-            return None
-        finally:
-            backlog.repeat_handled()
+            is_handled = yield from self._attempts.handle(record)
+        except Exception as error:  # noqa: BLE001  # a handler can raise anything
+            work.failed(record, error)
+            if fault_of(error) is not Fault.RECORD:
+                work.close()
+            return
+        if is_handled:
+            work.succeeded(record)
+        else:
+            work.close()  # the service ends at this record
+
+    def _settle(self, work: Round, *, is_early: bool) -> Steps:
+        """Ends a round whose handlers have returned, and counts its failures."""
+        involved = work.handled + [record for record, _ in work.failures]
+        try:
+            send_failure = yield self._wait_for(partial(self._end_round, work))
+            if send_failure is not None:
+                # Any record of the round may have caused it, and a handler's error may be only a consequence.
+                self._attempts.send_failed(involved, send_failure, is_early=is_early)
+                return
+            if is_early:
+                for record in work.handled:
+                    self._attempts.suspects.forget(record)  # if it was aborted, it can join an ordinary round
+            self._attempts.failed(work.failures, is_early=is_early)
+        except Exception:
+            self._attempts.interrupted(involved, self._watchdog.blocked_ms)
+            raise
+
+    async def _end_round(self, work: Round) -> KafkaError | None:
+        """Commits or aborts the round. If a send has failed, it aborts in any case, and returns the error."""
+        backlog = self._backlog
+        self._unfinished_round = None
+        self._show_life()
+        send_failure = await self._commits.flush()
+        committable = backlog.committable(work.handled)
+        records = list(chain.from_iterable(committable.values()))
+        has_other_results = bool(work.failures) or len(records) < len(work.handled)
+        if send_failure is not None or (self._is_transactional and has_other_results):
+            await self._commits.abort()
+            return send_failure
+        offsets = backlog.offsets_after(committable)
+        await self._commits.commit(offsets)
+        backlog.remove(work.handled, committable)
+        self._attempts.committed(records, offsets, backlog.waiting)
+        if offsets:
+            self._outages.reset()
+        return None

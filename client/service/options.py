@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from ...proto.errors import IllegalStateError
 from ..arguments import invalid
@@ -13,10 +13,12 @@ from ..consume.consumer_core import ConsumerCore
 from ..produce.producer_core import ProducerCore
 from ..producer import AsyncProducer, Producer
 
+_MINIMUMS: Final = {"attempts": 1, "retry_backoff_ms": 0, "max_consecutive_failures": 1, "concurrency": 1}
+
 
 @dataclass(frozen=True, slots=True)
 class RunOptions:
-    """`Consumer.run` describes the fields."""
+    """`Consumer.run` and `AsyncConsumer.run` describe the fields."""
 
     handler: Callable[[Any], object]
     producer: Producer | AsyncProducer | None
@@ -25,6 +27,7 @@ class RunOptions:
     retry_backoff_ms: int
     max_consecutive_failures: int
     is_async: bool
+    concurrency: int = 1
 
     def check(self, consumer: ConsumerCore) -> None:
         """Checks that a service can keep its promises with these arguments.
@@ -37,7 +40,7 @@ class RunOptions:
         self._check_handler()
         self._check_producer()
         self._check_dead_letter_topic(consumer)
-        for name, least in (("attempts", 1), ("retry_backoff_ms", 0), ("max_consecutive_failures", 1)):
+        for name, least in _MINIMUMS.items():
             number = getattr(self, name)
             if type(number) is not int or number < least:
                 raise invalid(name, number, f"a whole number of at least {least}")

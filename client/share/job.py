@@ -175,7 +175,14 @@ class Job(Generic[V_co, K_co]):
             fate = "has no attempt left" if is_final else "will be tried again"
         else:
             fate = f"was {_PAST_TENSE[self._outcome]}"
-        logger.error("job_failed job=%s attempt=%d: it %s", self._delivery, self.delivery_count, fate, exc_info=error)
+        logger.error(
+            "job_failed job=%s attempt=%d error=%s: it %s",
+            self._delivery,
+            self.delivery_count,
+            type(error).__name__,
+            fate,
+            exc_info=None if isinstance(error, BadRecordError) else error,  # its message quotes the record
+        )
         return True
 
     def _settle(self, outcome: pb.Outcome.ValueType, reason: str) -> Receipt:

@@ -22,6 +22,7 @@ from benchmarks.rows import (
     recovery,
     registry,
     scaling,
+    service,
     sink,
     tables,
     throughput,
@@ -101,6 +102,8 @@ ROWS: Final = (
     *SHARE,
     _klamm_only("sdk-consumer", "the SDK's consumer beside confluent-kafka", throughput.sdk_consumer, 1, alone=True),
     _klamm_only("typed", "pydantic events, beside confluent-kafka", typed_events.beside_confluent, 0),
+    _klamm_only("service", "a service with concurrency=50, against 1", service.concurrency, 3, alone=True),
+    _klamm_only("service-faults", "the same with a hot key, and with failures", service.faults, 3, alone=True),
     _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
     _klamm_only("django", "Django's tasks, beside RQ and Celery", django.beside_rq_and_celery, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
@@ -120,7 +123,7 @@ ROWS: Final = (
 )
 BY_KEY: Final = {row.key: row for row in ROWS}
 SETS: Final = {
-    "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk"),
+    "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk", "service"),
     "page": (
         *(row.key for row in COMPARISON + EVERYDAY),
         "share-3",

@@ -1,1 +1,1 @@
-"""Two copies of a service that uses `run`, while they and the brokers are killed."""
+"""Three copies of a service that uses `run`, while they and the brokers are killed."""

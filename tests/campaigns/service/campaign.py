@@ -16,7 +16,7 @@ from campaigns.faults.nodes import a_broker, hit, kill_all, killed
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime
 from campaigns.runner import Campaign
-from campaigns.service.program import DEAD_LETTERS, INVOICES
+from campaigns.service.program import DEAD_LETTERS, INVOICES, Invoice
 from campaigns.service.workload import ServiceWorkload
 from campaigns.workload import Checker
 
@@ -49,11 +49,15 @@ class ServiceChecker(Checker[ServiceWorkload]):
         return records
 
 
+def _order_of(invoice: ConsumerRecord) -> int:
+    return Invoice.model_validate_json(invoice.value).order
+
+
 def _wrong_counts(
     kinds: Sequence[str], invoices: Sequence[ConsumerRecord], letters: Sequence[ConsumerRecord]
 ) -> Iterator[str]:
-    invoice_counts = Counter(int(invoice.key) for invoice in invoices)
-    letter_counts = Counter(int(letter.key) for letter in letters)
+    invoice_counts = Counter(_order_of(invoice) for invoice in invoices)
+    letter_counts = Counter(int(dict(letter.headers)["id"] or b"") for letter in letters)
     for order, kind in enumerate(kinds):
         expected = (0, 1) if kind in ("hopeless", "unreadable") else (1, 0)
         if (invoice_counts[order], letter_counts[order]) != expected:
@@ -61,12 +65,12 @@ def _wrong_counts(
 
 
 def _wrong_order(invoices: Sequence[ConsumerRecord]) -> Iterator[str]:
-    orders_by_partition = defaultdict(list)
+    orders_by_key = defaultdict(list)
     for invoice in invoices:
-        orders_by_partition[invoice.partition].append(int(invoice.key))
-    for partition, orders in orders_by_partition.items():
+        orders_by_key[invoice.key].append(_order_of(invoice))
+    for key, orders in orders_by_key.items():
         if orders != sorted(orders):
-            yield f"the invoices of partition {partition} are out of order"
+            yield f"the invoices with the key {key!r} are out of order"
 
 
 def _choose_copy(fault: Injection[ServiceWorkload]) -> str:
@@ -99,7 +103,7 @@ def _pause_copy(fault: Injection[ServiceWorkload]) -> None:
 
 
 SERVICE: Final = Campaign(
-    summary="two copies of a service bill orders exactly once while they and the brokers are killed",
+    summary="three copies of a service bill orders exactly once while they and the brokers are killed",
     cluster=ClusterSettings(),
     workload=ServiceWorkload,
     faults=(

@@ -1,10 +1,11 @@
-"""One copy of the service. Its arguments are "blocking" or "asyncio", and the settings of its connection as JSON."""
+"""One copy of the service. Its arguments are one of `COPIES`, and the settings of its connection as JSON."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import logging
+import random
 import sys
 import time
 from typing import Any, Final
@@ -12,6 +13,7 @@ from typing import Any, Final
 from klamm.client import AsyncConsumer, AsyncProducer, Consumer, ConsumerRecord, Producer
 from pydantic import BaseModel
 
+COPIES: Final = ("blocking", "concurrent-1", "concurrent-2")
 GROUP: Final = "billing"
 ORDERS: Final = "orders"
 INVOICES: Final = "invoices"
@@ -23,6 +25,8 @@ _CONSUMER: Final[dict[str, Any]] = {
     "session_timeout_ms": 6000,  # the group waits this long for a killed copy
     "heartbeat_interval_ms": 500,
 }
+_RUN: Final[dict[str, Any]] = {"dead_letter_topic": DEAD_LETTERS, "attempts": 4, "retry_backoff_ms": 10}
+_WAIT_S_MAX: Final = 0.03
 _SLOW_S: Final = 0.15
 _failed_once: Final[set[int]] = set()
 
@@ -54,24 +58,25 @@ def _serve(connection: dict[str, Any]) -> None:
         _misbehave(record.value)
 
     with orders, invoices:
-        orders.run(bill, invoices, dead_letter_topic=DEAD_LETTERS, retry_backoff_ms=10)
+        orders.run(bill, invoices, **_RUN)
 
 
-async def _serve_async(connection: dict[str, Any]) -> None:
+async def _serve_async(name: str, connection: dict[str, Any]) -> None:
     orders = AsyncConsumer(ORDERS, value_type=Order, **_CONSUMER, **connection)
-    invoices = AsyncProducer(value_type=Invoice, transactional_id="billing-asyncio", **connection)
+    invoices = AsyncProducer(value_type=Invoice, transactional_id=f"billing-{name}", **connection)
 
     async def bill(record: ConsumerRecord[Order]) -> None:
+        await asyncio.sleep(random.uniform(0, _WAIT_S_MAX))  # lets later orders overtake this one
         await invoices.send(INVOICES, Invoice(order=record.value.id), key=record.key, partition=record.partition)
-        _misbehave(record.value)
+        await asyncio.to_thread(_misbehave, record.value)
 
     async with orders, invoices:
-        await orders.run(bill, invoices, dead_letter_topic=DEAD_LETTERS, retry_backoff_ms=10)
+        await orders.run(bill, invoices, concurrency=50, **_RUN)
 
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    if sys.argv[1] == "asyncio":
-        asyncio.run(_serve_async(json.loads(sys.argv[2])))
+    if sys.argv[1] != "blocking":
+        asyncio.run(_serve_async(sys.argv[1], json.loads(sys.argv[2])))
     else:
         _serve(json.loads(sys.argv[2]))

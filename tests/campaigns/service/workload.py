@@ -1,4 +1,4 @@
-"""A steady stream of orders, some of which cannot be billed, and two copies of the service."""
+"""A steady stream of orders, some of which cannot be billed, and three copies of the service."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ from klamm.client import Admin, KafkaError, NewTopic, Producer
 
 from campaigns.child_process import ChildProcess
 from campaigns.cluster.cluster import Cluster
-from campaigns.service.program import DEAD_LETTERS, GROUP, INVOICES, ORDERS, Order
+from campaigns.service.program import COPIES, DEAD_LETTERS, GROUP, INVOICES, ORDERS, Order
 from campaigns.workload import Options, Report, Workload
 
-_PARTITIONS: Final = 4
+_PARTITIONS: Final = 6
+_KEYS: Final = 60
 _KIND_WEIGHTS: Final = {"plain": 960, "flaky": 15, "hopeless": 10, "unreadable": 10, "slow": 5}
 _BURST: Final = 3
 _WAIT_SECONDS_MAX: Final = 120
 
 
 class ServiceWorkload(Workload):
-    """The key of an order, and so of its invoice or dead letter, is its index in `kinds`."""
+    """The id of an order is its index in `kinds`. It is also in a header, which a dead letter keeps."""
 
     target_topics = (ORDERS, INVOICES, DEAD_LETTERS)
 
@@ -39,8 +40,8 @@ class ServiceWorkload(Workload):
 
     def start(self) -> None:
         self._admin.create_topics([NewTopic(topic, _PARTITIONS, 3) for topic in self.target_topics])
-        self.start_copy("blocking")
-        self.start_copy("asyncio")
+        for name in COPIES:
+            self.start_copy(name)
         self._writer = self._pool.submit(self._write)
         self.await_progress()
 
@@ -98,5 +99,7 @@ class ServiceWorkload(Workload):
                 for kind in random.choices(list(_KIND_WEIGHTS), list(_KIND_WEIGHTS.values()), k=_BURST):
                     order = Order(id=len(self.kinds), kind=kind)
                     value = b"\xff{" if kind == "unreadable" else order.model_dump_json().encode()
-                    producer.send(ORDERS, value, key=b"%d" % order.id)
+                    producer.send(
+                        ORDERS, value, key=b"%d" % random.randrange(_KEYS), headers=[("id", b"%d" % order.id)]
+                    )
                     self.kinds.append(kind)

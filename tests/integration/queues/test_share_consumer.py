@@ -322,3 +322,13 @@ def test_an_outage_costs_a_job_no_attempt_and_suppress_may_name_the_cause_of_a_b
             with next(queue) as job:
                 attempts[job.value] = job.delivery_count
     assert attempts == {1: 1, 2: 1}
+
+
+def test_the_log_does_not_quote_a_bad_job(klamm: Kit, caplog: pytest.LogCaptureFixture) -> None:
+    mails = klamm.topic("mails", partitions=1)
+    with worker(value_deserializer=int, suppress=ValueError) as queue:
+        mails.seed(["SECRET", "1"])
+        with next(queue) as job:
+            assert job.value == 1
+    assert "job_failed" in caplog.text
+    assert "SECRET" not in caplog.text

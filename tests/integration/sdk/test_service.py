@@ -9,7 +9,10 @@ import asyncio
 import json
 import os
 import signal
+import sqlite3
 import sys
+import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,7 +20,16 @@ from typing import Any
 import pytest
 from harness.sample_project import run_pytest, write_files
 from harness.samples import run_shell, sample
-from klamm.client import AsyncProducer, Consumer, ConsumerRecord, IllegalStateError, KafkaConfigurationError, Producer
+from harness.waiting import WAIT_S
+from klamm.client import (
+    AsyncConsumer,
+    AsyncProducer,
+    Consumer,
+    ConsumerRecord,
+    IllegalStateError,
+    KafkaConfigurationError,
+    Producer,
+)
 from klamm.proto.errors import TopicAuthorizationFailedError
 from klamm.schemas import Registry
 from klamm.testing import Kit
@@ -46,7 +58,7 @@ def test_the_guides_service_bills_an_order_that_was_sent_back(klamm: Kit, tmp_pa
 
     write_files(tmp_path, sample("service-models", {"milk": "gold"}))
     billing.start()
-    assert "KeyError: 'gold'" in run_shell(sample("service-dead-letters"), tmp_path)
+    assert "gold has no price" in run_shell(sample("service-dead-letters"), tmp_path)
     klamm.group("billing").wait_caught_up()
     assert sorted(invoice.json["order"] for invoice in klamm.topic("invoices").wait_for(count=2)) == [1, 2]
     assert billing.pid is not None
@@ -169,3 +181,52 @@ def test_wrong_arguments_are_refused_before_anything_is_committed(klamm: Kit, or
     with Consumer("orders") as without_group, pytest.raises(IllegalStateError, match="group_id"):
         without_group.run(print)
     assert klamm.group("billing").committed() == {}
+
+
+def test_the_guides_handler_waits_out_an_outage(klamm: Kit, orders: Consumer) -> None:
+    outages = [sqlite3.OperationalError() for _ in range(3)]
+
+    def save_order(_: bytes) -> None:
+        if outages:
+            raise outages.pop()
+        orders.wakeup()
+
+    names: dict[str, Any] = {"psycopg": sqlite3, "save_order": save_order}  # both follow PEP 249
+    exec(sample("service-outage"), names)
+    orders.run(names["store"], attempts=1)
+    assert klamm.group("billing").committed() == {("orders", 0): 1}
+
+
+def test_the_guides_threads_all_work_at_once(klamm: Kit) -> None:
+    klamm.topic("orders", partitions=1).seed([str(number) for number in range(50)])
+    consumer = AsyncConsumer("orders", group_id="billing", auto_offset_reset="earliest")
+    all_at_work = threading.Barrier(50, consumer.wakeup, WAIT_S)
+    names: dict[str, Any] = {
+        "orders": consumer,
+        "invoices": AsyncProducer(transactional_id="billing-1"),
+        "make_invoice": lambda _: b"%d" % all_at_work.wait(),
+    }
+    exec(sample("service-threads"), names)
+    asyncio.run(names["main"]())
+    assert sorted(invoice.json for invoice in klamm.topic("invoices").wait_for(count=50)) == list(range(50))
+
+
+@pytest.mark.klamm(brokers=1, settings={"group.min.session.timeout.ms": 1000})
+@pytest.mark.parametrize(("transactional_id", "concurrency"), [(None, 1), ("billing-1", 50)])
+def test_a_handler_that_blocks_the_loop_is_not_repeated_for_ever(
+    klamm: Kit, transactional_id: str | None, concurrency: int
+) -> None:
+    async def block(record: ConsumerRecord) -> None:
+        if record.offset == 1:
+            time.sleep(3)  # noqa: ASYNC251
+
+    async def serve() -> None:
+        session: dict[str, Any] = {"session_timeout_ms": 1500, "heartbeat_interval_ms": 200}
+        consumer = AsyncConsumer("orders", group_id="billing", auto_offset_reset="earliest", **session)
+        async with consumer, AsyncProducer(transactional_id=transactional_id) as producer:
+            await consumer.run(block, producer, concurrency=concurrency)
+
+    klamm.topic("orders", partitions=1).seed(["quick", "slow", "quick"])
+    with pytest.raises(KafkaConfigurationError, match=r"offset 1 .* session_timeout_ms"):
+        asyncio.run(serve())
+    assert klamm.group("billing").committed() == {("orders", 0): 1}

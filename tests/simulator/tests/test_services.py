@@ -3,110 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack
 from itertools import pairwise
-from typing import Any
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConsumerRecord, NewTopic, TopicPartition
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConsumerRecord, NewTopic
 from klamm.client.operations.dead_letters import Origin, origin_of
 from klamm.proto import dead_letter_headers, errors
-from simulator.lone_client import simulate_client
-from simulator.topic_creation import create_topics
-from simulator.worlds.cluster import ClusterWorld
-
-RECORD_BYTES_MAX = 2000
-READER: dict[str, Any] = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
-in_both_modes = pytest.mark.parametrize("transactional_id", ["billing-1", None])
-
-
-class Shop:
-    """A cluster whose orders are numbers. The invoice for an order is the same number."""
-
-    def __init__(self, settings: dict[str, Any], world: ClusterWorld, clients: AsyncExitStack) -> None:
-        self.settings = settings
-        self.world = world
-        self.clients = clients
-        self.calls: list[int] = []
-
-    async def order(self, orders: Iterable[int | bytes], partition: int = 0) -> None:
-        async with AsyncProducer(**self.settings) as producer:
-            for order in orders:
-                value = order if isinstance(order, bytes) else b"%d" % order
-                await producer.send("orders", value, b"key", [("trace", b"7")], partition)
-
-    async def service(
-        self, transactional_id: str | None, for_producer: dict[str, Any] | None = None, **for_consumer: Any
-    ) -> Service:
-        arguments = {**self.settings, **READER, "value_deserializer": int, "heartbeat_interval_ms": 200, **for_consumer}
-        consumer = AsyncConsumer("orders", group_id="billing", **arguments)
-        producer = AsyncProducer(**self.settings, transactional_id=transactional_id, **(for_producer or {}))
-        await self.clients.enter_async_context(consumer)
-        await self.clients.enter_async_context(producer)
-        return Service(self, consumer, producer)
-
-    async def committed(self) -> int:
-        async with AsyncAdmin(**self.settings) as admin:
-            return sum(entry.offset for entry in (await admin.list_consumer_group_offsets("billing")).values())
-
-    async def read(self, topic: str) -> list[ConsumerRecord]:
-        async with AsyncConsumer(topic, **self.settings, **READER) as consumer:
-            await asyncio.sleep(0.5)
-            return (await consumer.poll()).get(TopicPartition(topic, 0), [])
-
-    async def invoices(self) -> list[int]:
-        return [int(invoice.value) for invoice in await self.read("invoices")]
-
-    async def dead_offsets(self) -> list[int]:
-        return [int(dict(letter.headers)[dead_letter_headers.OFFSET] or b"") for letter in await self.read("dead")]
-
-
-class Service:
-    """One copy of the service."""
-
-    def __init__(self, shop: Shop, consumer: AsyncConsumer, producer: AsyncProducer) -> None:
-        self.shop = shop
-        self.consumer = consumer
-        self.producer = producer
-
-    def start(
-        self, after_send: Callable[[int], Awaitable[object]] = lambda _: asyncio.sleep(0), **options: Any
-    ) -> asyncio.Task[None]:
-        async def bill(record: ConsumerRecord) -> None:
-            self.shop.calls.append(record.value)
-            record.headers.clear()
-            await self.producer.send("invoices", b"%d" % record.value)
-            await after_send(record.value)
-
-        options.setdefault("dead_letter_topic", "dead")
-        self.task = asyncio.create_task(self.consumer.run(bill, self.producer, **options))
-        return self.task
-
-    async def stop_at(self, committed: int) -> None:
-        while not self.task.done() and await self.shop.committed() < committed:
-            await asyncio.wait([self.task], timeout=0.3)
-        self.consumer.wakeup()
-        await self.task
-
-
-def play(story: Callable[[Shop], Awaitable[None]]) -> None:
-    async def client(settings: dict[str, Any], world: ClusterWorld) -> None:
-        small = {"max.message.bytes": str(RECORD_BYTES_MAX)}
-        outputs = [NewTopic(name, 1, 1, topic_configs=small) for name in ("invoices", "dead")]
-        await create_topics(world.bootstrap_servers, [NewTopic("orders", 2, 1), *outputs])
-        async with AsyncExitStack() as clients:
-            await story(Shop(settings, world, clients))
-
-    simulate_client(client)
-
-
-def fails_for(*orders: int) -> Callable[[int], Awaitable[None]]:
-    async def after_send(order: int) -> None:
-        if order in orders:
-            raise LookupError("no price")
-
-    return after_send
+from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 
 
 @in_both_modes
@@ -505,5 +408,60 @@ def test_a_client_serves_one_run_at_a_time(transactional_id: str | None) -> None
         await shop.order([1])
         await service.stop_at(2)
         assert await shop.invoices() == [0, 1]
+
+    play(story)
+
+
+def test_the_default_attempts_outlast_the_restart_of_a_database() -> None:
+    async def story(shop: Shop) -> None:
+        async def store(record: ConsumerRecord) -> None:
+            if shop.world.loop.time() < back_at_s:
+                raise ConnectionError
+            service.consumer.wakeup()
+
+        await shop.order([0])
+        service = await shop.service(None)
+        back_at_s = shop.world.loop.time() + 19
+        await service.consumer.run(store)
+        assert await shop.committed() == 1
+
+    play(story)
+
+
+def test_a_handler_can_give_up_at_once_and_the_log_quotes_no_record(caplog: pytest.LogCaptureFixture) -> None:
+    async def story(shop: Shop) -> None:
+        def refuse(record: ConsumerRecord) -> None:
+            shop.calls.append(record.offset)
+            if record.offset < 3:
+                raise errors.BadRecordError(f"card {record.value}", record)
+            raise ValueError(record.value)
+
+        await shop.order([41111111, 41111111, b"41111111?", 41111111])
+        service = await shop.service("billing-1")
+        service.run(refuse, attempts=2, max_consecutive_failures=2)
+        await service.stop_at(4)
+        assert shop.calls == [0, 1, 3, 3]
+        assert ["41111111" in repr(origin_of(letter.headers)) for letter in await shop.read("dead")] == [True] * 4
+
+    play(story)
+    assert "ValueError" in caplog.text
+    assert "41111111" not in caplog.text
+
+
+@in_both_modes
+def test_a_record_whose_send_is_not_awaited_is_not_committed(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        sends = []
+
+        async def bill(record: ConsumerRecord) -> None:
+            sends.append(service.producer.send("invoices", b"0"))
+
+        await shop.order([0])
+        service = await shop.service(transactional_id)
+        with pytest.raises(errors.IllegalStateError, match="await"):
+            await service.run(bill)
+        sends.pop().close()
+        await service.consumer.close()
+        assert await shop.committed() == 0
 
     play(story)

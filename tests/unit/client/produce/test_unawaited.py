@@ -1,0 +1,45 @@
+"""Which sends count as awaited by a handler."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import nullcontext
+from typing import Any
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+from klamm.client import AsyncProducer, IllegalStateError
+from klamm.client.produce.unawaited import call_handler, must_be_awaited
+
+
+class SlowProducer:
+    @must_be_awaited
+    async def send(self) -> None:
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize(
+    ("start", "belongs_to_service", "is_refused"),
+    [
+        (lambda send: send, True, True),
+        (lambda send: send, False, True),
+        (asyncio.create_task, True, True),
+        (asyncio.create_task, False, False),
+    ],
+)
+def test_only_another_producer_may_send_in_the_background(
+    start: Callable[[Any], Any], belongs_to_service: bool, is_refused: bool
+) -> None:
+    async def serve() -> None:
+        producer = SlowProducer()
+        sends = []
+        with pytest.raises(IllegalStateError) if is_refused else nullcontext():
+            await call_handler(lambda _: sends.append(start(producer.send())), belongs_to_service and producer, None)
+        await sends[0]
+
+    asyncio.run(serve())
+
+
+def test_a_mock_of_the_producer_can_be_awaited() -> None:
+    assert isinstance(MagicMock(spec=AsyncProducer).send, AsyncMock)
