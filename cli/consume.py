@@ -27,6 +27,7 @@ from ..schemas.schema import InvalidRecordError
 from .arguments import now_ms, reading_option
 from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic
+from .open_transactions import TransactionWatch, report_shortened_range
 from .record_schemas import Decoding
 from .terminal.output import BootstrapServers, client_errors, connected_admin, fail, reachable_servers, say
 
@@ -106,13 +107,13 @@ def consume(
         ),
     ] = None,
     isolation_level: Annotated[
-        str,
+        str | None,
         typer.Option(
             "--isolation-level",
-            help="read_committed leaves out the records of aborted transactions, and waits for the end of open ones. "
-            "read_uncommitted prints everything at once.",
+            help="read_committed (default) leaves out the records of aborted transactions, and waits for the end of "
+            "open ones. read_uncommitted prints everything at once.",
         ),
-    ] = "read_uncommitted",
+    ] = None,
     output_format: Annotated[
         str | None,
         typer.Option(
@@ -195,7 +196,7 @@ def consume(
             "number"
         )
     if share is not None and (
-        group is not None or regex or partition or wanted != RecordRange() or isolation_level != "read_uncommitted"
+        group is not None or regex or partition or wanted != RecordRange() or isolation_level is not None
     ):
         raise typer.BadParameter(
             "--share cannot be used with --group, --regex, --partition, --isolation-level or a range; the group's "
@@ -227,9 +228,11 @@ def consume(
         auto_offset_reset="latest" if group is not None and wanted.start == END else "earliest",
         default_api_timeout_ms=15_000,
         metadata_max_age_ms=_REGEX_METADATA_AGE_MS if regex else _METADATA_AGE_MS,
-        isolation_level=cast("IsolationLevel", isolation_level),
+        isolation_level=cast("IsolationLevel", isolation_level or "read_committed"),
     ) as consumer:
         ends = _begin(consumer, topics, pattern, partition or [], wanted, bootstrap_servers)
+        if ends is not None:
+            report_shortened_range(consumer, ends)
         if wanted == RecordRange() and group is None and sys.stdout.isatty():
             print("Waiting for new records. To see older ones, use --from-beginning.", file=sys.stderr)
         _print_records(consumer, ends, max_messages, layout, decoding)
@@ -334,15 +337,21 @@ def _print_records(
     """
     output = sys.stdout.buffer
     prepare = None if decoding is None else decoding.prepare
+    transactions = TransactionWatch(consumer)
 
     def print_record(record: ConsumerRecord) -> None:
         for part in layout:
             output.write(part(record))
 
+    def after_poll() -> None:
+        output.flush()
+        if ends is None:
+            transactions.maybe_check()
+
     try:
         with suppress(KeyboardInterrupt):
             reading.read_records(
-                consumer, ends, print_record, count_max=count_max, on_polled=prepare, on_poll_end=output.flush
+                consumer, ends, print_record, count_max=count_max, on_polled=prepare, on_poll_end=after_poll
             )
     finally:
         output.flush()

@@ -68,6 +68,7 @@ _OPTION_GUESSES: Final = {
     "--from-beginning": ("--beginning", "--earliest", "--oldest"),
     "--group NAME": ("--consumer-group", "--group-id", "-G"),
     "--isolation-level read_committed": ("--read-committed",),
+    "--isolation-level read_uncommitted": ("--read-uncommitted",),
     "--key-separator :": ("--property", "--reader-property", "--separator", "-K"),
     "--max-messages 10": ("--count", "--limit", "--num", "-c"),
     "--profile NAME": ("--command-config", "--consumer.config", "--context", "--producer.config", "-F", "-X"),

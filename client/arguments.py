@@ -160,8 +160,8 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     """How the group may assign partitions, the preferred way first."""
     auto_offset_reset: Annotated[OffsetReset, _one_of("latest", OffsetReset)]
     """Where to start without a valid offset. "none" raises an error instead."""
-    isolation_level: Annotated[IsolationLevel, _one_of("read_uncommitted", IsolationLevel)]
-    """Whether records of open and aborted transactions are returned."""
+    isolation_level: Annotated[IsolationLevel, _one_of("read_committed", IsolationLevel)]
+    """With "read_committed", a consumer skips aborted transactions and waits for open ones to end."""
     max_poll_records: Annotated[int, _integer(500, least=1)]
     """The most records that one `poll` returns."""
     fetch_min_bytes: Annotated[int, _integer(1)]

@@ -14,7 +14,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from ..proto.errors import ConsumerStoppedError, IllegalStateError
 from ..proto.identifiers import TopicPartition
 from ..transport.real_time import monotonic_s
-from .arguments import ConsumerArguments
+from .arguments import ConsumerArguments, IsolationLevel
 from .consume.async_membership import AsyncMembership, drive
 from .consume.callers import Caller
 from .consume.config import consumer_config
@@ -353,10 +353,15 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return known(await self._offsets(wanted, timeout_ms))
 
     async def end_offsets(
-        self, partitions: Collection[Partition], timeout_ms: float | None = None
+        self,
+        partitions: Collection[Partition],
+        timeout_ms: float | None = None,
+        *,
+        isolation_level: IsolationLevel | None = None,
     ) -> dict[TopicPartition, int]:
         """Returns the offset after the last readable record of each partition, like `Consumer.end_offsets`."""
-        return known(await self._offsets({TopicPartition(*partition): LATEST for partition in partitions}, timeout_ms))
+        wanted = {TopicPartition(*partition): LATEST for partition in partitions}
+        return known(await self._of_core().offsets(wanted, timeout_ms, isolation_level))
 
     async def offsets_for_times(
         self, timestamps: Mapping[Partition, int], timeout_ms: float | None = None

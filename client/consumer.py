@@ -28,7 +28,7 @@ from ..proto.errors import ConsumerStoppedError, KafkaConfigurationError, KafkaE
 from ..proto.identifiers import TopicPartition
 from ..transport.real_time import monotonic_s
 from ..transport.shielding import shielded
-from .arguments import ConsumerArguments
+from .arguments import ConsumerArguments, IsolationLevel
 from .consume.config import consumer_config
 from .consume.consumer_base import JOIN_WAIT_MS, ConsumerBase, abandon, abandoned, checked_times, known, make_core
 from .consume.consumer_core import ABANDON_TIMEOUT_MS, ConsumerCore
@@ -390,15 +390,22 @@ class Consumer(ConsumerBase, Generic[V, K]):
         return known(self._offsets({TopicPartition(*partition): EARLIEST for partition in partitions}, timeout_ms))
 
     def end_offsets(
-        self, partitions: Collection[Partition], timeout_ms: float | None = None
+        self,
+        partitions: Collection[Partition],
+        timeout_ms: float | None = None,
+        *,
+        isolation_level: IsolationLevel | None = None,
     ) -> dict[TopicPartition, int]:
         """Returns, for each partition, the offset after the last record that can be read.
 
         :param partitions: the partitions to look up, which need not be assigned
         :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
+        :param isolation_level: with "read_committed", a partition ends where its first open transaction begins. The
+            default is the consumer's level.
         :raises KafkaTimeoutError: a leader could not be reached
         """
-        return known(self._offsets({TopicPartition(*partition): LATEST for partition in partitions}, timeout_ms))
+        wanted = {TopicPartition(*partition): LATEST for partition in partitions}
+        return known(self._thread.run(self._of_core().offsets(wanted, timeout_ms, isolation_level)))
 
     def offsets_for_times(
         self, timestamps: Mapping[Partition, int], timeout_ms: float | None = None

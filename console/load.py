@@ -99,7 +99,7 @@ class Load:
             self.acked += 1
 
     async def _consume(self) -> None:
-        async with AsyncConsumer(**self._settings) as consumer:
+        async with AsyncConsumer(**self._settings, isolation_level="read_committed") as consumer:
             partitions = [TopicPartition(self.topic, number) for number in range(PARTITIONS)]
             consumer.assign(partitions)
             for partition, end in (await consumer.end_offsets(partitions)).items():

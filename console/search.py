@@ -22,8 +22,8 @@ NEWEST_MAX: Final = 100_000
 """How many of each partition's newest records are searched for a text or a field."""
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
 """How many are searched for a header. Pages do this unprompted, so it must be quick."""
-_IF_OVERTAKEN: Final = {"auto_offset_reset": "earliest"}
-"""The offset reset policy: if retention deletes the records being read, continue with the rest."""
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
+"""If retention deletes the records being read, a search continues with the rest."""
 _POLL_MS: Final = 500
 _RECORDS_A_POLL: Final = 500
 _DECODED_AT_ONCE: Final = 8
@@ -71,7 +71,7 @@ async def search(
 
     :raises KafkaError: the topic cannot be read
     """
-    async with AsyncConsumer(**{**settings, **_IF_OVERTAKEN}) as consumer:
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
         partitions = await _partitions(consumer, query)
         ends = await consumer.end_offsets(partitions)
         gaps = await _gaps(settings, query, ends)
@@ -140,7 +140,7 @@ def _size_bytes(record: ConsumerRecord, shown: ShownRecord) -> int:
 
 async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) -> AsyncIterator[ShownRecord]:
     """Yields new records as they are written, without an end."""
-    async with AsyncConsumer(**{**settings, **_IF_OVERTAKEN}) as consumer:
+    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
         partitions = await _partitions(consumer, query)
         ends = await consumer.end_offsets(partitions)
         await _seek(consumer, Query(query.topic, start="end"), partitions, ends, gaps={})

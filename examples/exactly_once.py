@@ -16,8 +16,7 @@ class PrinterJam(Exception):
 
 
 def consumer_of(topic, group):
-    # `read_committed` leaves out the records of aborted transactions. It is not the default.
-    return Consumer(topic, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed")
+    return Consumer(topic, group_id=group, auto_offset_reset="earliest")
 
 
 with Producer() as shop:

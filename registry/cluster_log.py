@@ -54,7 +54,11 @@ class ClusterLog:
         self._replication_factor = replication_factor
         self._admin = AsyncAdmin(**arguments)
         self._consumer = AsyncConsumer(
-            **arguments, auto_offset_reset="none", max_poll_records=5000, max_partition_fetch_bytes=8 * 1024 * 1024
+            **arguments,
+            isolation_level="read_uncommitted",  # a stray open transaction must not hide the registry's own writes
+            auto_offset_reset="none",
+            max_poll_records=5000,
+            max_partition_fetch_bytes=8 * 1024 * 1024,
         )
         # No retries, not even idempotent ones: a second copy of a record would be void, and would replace the first in
         # the next compaction. The store tries again with a new key.

@@ -133,7 +133,9 @@ class FaultScript:
         self._announce(
             f"offsets {batch.base_offset:,} to {batch.last_offset:,} are damaged; a consumer asks for them", "info"
         )
-        with Consumer(bootstrap_servers=self._cluster.bootstrap_servers) as consumer:
+        with Consumer(
+            bootstrap_servers=self._cluster.bootstrap_servers, isolation_level="read_uncommitted"
+        ) as consumer:
             partition = TopicPartition(self._topic, 0)
             consumer.assign([partition])
             consumer.seek(partition, batch.base_offset)

@@ -183,7 +183,9 @@ class LoadConsumer:
 
     def run(self, bootstrap_servers: str, topic: str) -> None:
         """Runs until the offsets of `read_to` are reached or `stop` is called."""
-        with Consumer(bootstrap_servers=bootstrap_servers, auto_offset_reset="earliest") as consumer:
+        with Consumer(
+            bootstrap_servers=bootstrap_servers, auto_offset_reset="earliest", isolation_level="read_uncommitted"
+        ) as consumer:
             consumer.assign([TopicPartition(topic, partition) for partition in range(len(self.seen))])
             while not self._stop.is_set() and not self._is_through():
                 for partition, records in consumer.poll(timeout_ms=POLL_MS, max_records=5000).items():

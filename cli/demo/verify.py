@@ -104,7 +104,9 @@ def replica_log(cluster: LocalCluster, broker: int, topic: str, partition: int) 
 def _read_back(bootstrap_servers: str, topic: str, partition: int, high_watermark: int) -> Iterator[StoredRecord]:
     if high_watermark == 0:
         return
-    with Consumer(bootstrap_servers=bootstrap_servers, consumer_timeout_ms=READ_SILENCE_MS) as consumer:
+    with Consumer(
+        bootstrap_servers=bootstrap_servers, consumer_timeout_ms=READ_SILENCE_MS, isolation_level="read_uncommitted"
+    ) as consumer:
         assigned = TopicPartition(topic, partition)
         consumer.assign([assigned])
         consumer.seek_to_beginning(assigned)

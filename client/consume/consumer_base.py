@@ -193,8 +193,10 @@ class ConsumerBase:
         return {known for known, position in list(self._of_core().positions.items()) if position.paused}
 
     def highwater(self, partition: Partition) -> int | None:
-        """Returns the end of what could be read at the last fetch, or None before the first one: the high watermark, or
-        with `isolation_level="read_committed"` the last stable offset. The lag is the difference to `position`.
+        """Returns the end of what could be read at the last fetch, or None before the first one.
+
+        That is the last stable offset, or with `isolation_level="read_uncommitted"` the high watermark. The lag is the
+        difference to `position`.
         """
         return self._of_core().of(partition).end_offset
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from ...proto.errors import (
     ErrorCode,
+    IllegalArgumentError,
     IllegalStateError,
     KafkaError,
     KafkaTimeoutError,
@@ -27,7 +28,7 @@ from .assignment import Assignment
 from .callers import Caller, Callers
 from .config import ConsumerConfig
 from .fetched_records import FetchedRecords, Only
-from .fetcher import Fetcher
+from .fetcher import ISOLATION_LEVELS, Fetcher
 from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import checked_partition
 from .group.rebalance import OnLoop, Steps
@@ -441,11 +442,14 @@ class ConsumerCore:
         return offsets
 
     async def offsets(
-        self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None
+        self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None, isolation_level: str | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Looks up offsets by time, or with EARLIEST and LATEST. With `timeout_ms` None, the configured timeout
-        applies.
-        """
+        """Looks up offsets by time, or with EARLIEST and LATEST. The timeout and the level default to the settings."""
+        level = ISOLATION_LEVELS.get(isolation_level or self.config.isolation_level)
+        if level is None:
+            raise IllegalArgumentError(
+                f"isolation_level must be 'read_committed' or 'read_uncommitted', not {isolation_level!r}"
+            )
         offsets: dict[TopicPartition, OffsetAndTimestamp | None] = {}
         named = {TopicPartition(*partition): timestamp for partition, timestamp in timestamps.items()}
         unknown = {partition.topic for partition in named if self.cluster.cache.leader_of(partition) is None}
@@ -454,7 +458,7 @@ class ConsumerCore:
         await look_up_offsets(
             self.cluster,
             named,
-            isolation_level=self.fetcher.isolation_level,
+            isolation_level=level,
             timeout_ms=self.config.default_api_timeout_ms if timeout_ms is None else timeout_ms,
             on_found=offsets.__setitem__,
         )

@@ -29,6 +29,7 @@ from .positions import PartitionPosition
 
 logger = logging.getLogger(__name__)
 
+ISOLATION_LEVELS: Final = {"read_uncommitted": 0, "read_committed": 1}
 _TICK_S: Final = 0.2
 _FETCHES_PER_BROKER_MAX: Final = 8
 _EMPTY_WAIT_MS: Final = 10
@@ -60,7 +61,7 @@ class Fetcher:
         self._positions = positions
         self._lock = lock
         self._on_data = on_data
-        self.isolation_level = 1 if config.isolation_level == "read_committed" else 0
+        self.isolation_level = ISOLATION_LEVELS[config.isolation_level]
         self._loop = asyncio.get_running_loop()
         self._fetches: dict[asyncio.Task[None], _Fetch] = {}
         self._resets: dict[asyncio.Task[None], dict[TopicPartition, int]] = {}

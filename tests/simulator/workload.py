@@ -188,7 +188,11 @@ class Workload:
 
     async def read(self, name: str, topic: str) -> None:
         """Reads a partition from its beginning, without a group."""
-        consumer = AsyncConsumer(bootstrap_servers=self.world.bootstrap_servers, auto_offset_reset="earliest")
+        consumer = AsyncConsumer(
+            bootstrap_servers=self.world.bootstrap_servers,
+            auto_offset_reset="earliest",
+            isolation_level="read_uncommitted",
+        )
         await consumer.start()
         consumer.assign([TopicPartition(topic, 0)])
         while not self.stop.is_set():
@@ -201,7 +205,7 @@ class Workload:
         consumer = AsyncConsumer(
             *topics, bootstrap_servers=world.bootstrap_servers, group_id=group, enable_auto_commit=False,
             auto_offset_reset="earliest", session_timeout_ms=random.choice(SESSION_TIMEOUTS_MS),
-            heartbeat_interval_ms=300,
+            heartbeat_interval_ms=300, isolation_level="read_uncommitted",
         )  # fmt: skip
         held: set[Place] = set()
 

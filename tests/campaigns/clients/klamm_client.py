@@ -48,6 +48,7 @@ class KlammClient:
             client_id=settings.client_id,
             group_id=settings.group,
             auto_offset_reset="earliest",
+            isolation_level="read_uncommitted",
             enable_auto_commit=False,
             session_timeout_ms=SESSION_TIMEOUT_MS,
             heartbeat_interval_ms=HEARTBEAT_INTERVAL_MS,

@@ -36,7 +36,9 @@ class QueueChecker(Checker[QueueWorkload]):
 
     def before_stop(self) -> None:
         workload, letters = self.workload, set[str]()
-        with Consumer(**self.cluster.connection("klamm"), auto_offset_reset="earliest") as consumer:
+        with Consumer(
+            **self.cluster.connection("klamm"), auto_offset_reset="earliest", isolation_level="read_uncommitted"
+        ) as consumer:
             consumer.assign([TopicPartition(DEAD_LETTERS, 0)])
             ends = consumer.end_offsets(consumer.assignment())
             read_records(consumer, ends, lambda record: letters.add(record.value.decode()))

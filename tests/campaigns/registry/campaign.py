@@ -58,7 +58,9 @@ class RegistryChecker(Checker[RegistryWorkload]):
 
     def _count_compacted(self) -> int:
         partition = TopicPartition(TOPIC, 0)
-        with Consumer(**self.cluster.connection("klamm"), auto_offset_reset="earliest") as consumer:
+        with Consumer(
+            **self.cluster.connection("klamm"), auto_offset_reset="earliest", isolation_level="read_uncommitted"
+        ) as consumer:
             consumer.assign([partition])
             end, left = consumer.end_offsets([partition])[partition], 0
             while consumer.position(partition) < end:

@@ -150,7 +150,13 @@ class Churn:
         """Over gRPC, a transaction writes a record, and another one commits it for a member of a classic group."""
         async with (
             AsyncProducer(**connection, transactional_id=name, transaction_timeout_ms=_TIMEOUT_MS) as producer,
-            AsyncConsumer(name, **connection, group_id=f"{name}-classic", auto_offset_reset="earliest") as consumer,
+            AsyncConsumer(
+                name,
+                **connection,
+                group_id=f"{name}-classic",
+                auto_offset_reset="earliest",
+                isolation_level="read_uncommitted",
+            ) as consumer,
         ):
             async with producer.transaction():
                 await producer.send(name, b"job")

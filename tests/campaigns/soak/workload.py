@@ -170,7 +170,13 @@ class ChurnWorkload(Workload):
 
     def _read_with_sdk(self) -> None:
         connection = self.cluster.connection(KLAMM)
-        with Consumer(RETAINED, **connection, group_id=READER_GROUPS[0], auto_offset_reset="earliest") as consumer:
+        with Consumer(
+            RETAINED,
+            **connection,
+            group_id=READER_GROUPS[0],
+            auto_offset_reset="earliest",
+            isolation_level="read_uncommitted",
+        ) as consumer:
             while not self._closing.is_set():
                 consumer.poll(_POLL_S * 1000)
 

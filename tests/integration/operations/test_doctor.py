@@ -65,7 +65,13 @@ def misuse_the_sdk(servers: str) -> None:
     with Producer(bootstrap_servers=servers, client_id="large") as producer, pytest.raises(MessageSizeTooLargeError):
         producer.send("orders", bytes(3000), key=b"k").get(WAIT_S)
     orders = TopicPartition("orders", 0)
-    with Consumer(bootstrap_servers=servers, client_id="reader", group_id="g", enable_auto_commit=False) as consumer:
+    with Consumer(
+        bootstrap_servers=servers,
+        client_id="reader",
+        group_id="g",
+        enable_auto_commit=False,
+        isolation_level="read_uncommitted",
+    ) as consumer:
         consumer.assign([orders])
         consumer.seek(orders, 0)
         next(iter(consumer))

@@ -149,6 +149,7 @@ class ProgramWorld:
         self.read_without_group: list[tuple[int, int]] = []
 
     def consumer(self, **arguments: Any) -> AsyncConsumer:
+        arguments.setdefault("isolation_level", "read_uncommitted")
         settings = {"auto_offset_reset": "earliest", "value_deserializer": int, **arguments}
         return AsyncConsumer(*TOPICS, bootstrap_servers=self.world.bootstrap_servers, **settings)
 

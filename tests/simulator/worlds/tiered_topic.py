@@ -70,6 +70,7 @@ class Tiered:
     @asynccontextmanager
     async def consumer(self, **arguments: Any) -> AsyncIterator[AsyncConsumer]:
         servers = self.world.bootstrap_servers
+        arguments.setdefault("isolation_level", "read_uncommitted")
         async with AsyncConsumer(bootstrap_servers=servers, auto_offset_reset="earliest", **arguments) as consumer:
             consumer.assign([T])
             yield consumer

@@ -38,6 +38,7 @@ def copy(copying: Copying) -> None:
             **common,
             group_id=settings.group,
             auto_offset_reset="earliest",
+            isolation_level="read_uncommitted",
             max_poll_records=RECORDS_MAX,
             session_timeout_ms=SESSION_TIMEOUT_MS,
             heartbeat_interval_ms=HEARTBEAT_INTERVAL_MS,

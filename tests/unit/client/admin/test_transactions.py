@@ -12,9 +12,15 @@ from harness.fake_broker import FakeCluster
 from harness.fake_group_coordinator import GroupFault
 from harness.fake_orders import cluster_with_orders
 from harness.klamm_command import klamm
+from klamm.cli import open_transactions
 from klamm.client import Admin, Consumer, Producer, ProducerFencedError, TopicPartition
 from klamm.client.structs import AbortTransactionSpec, TransactionListing
-from klamm.proto.errors import ErrorCode, TransactionalIdNotFoundError, UnknownTopicOrPartitionError
+from klamm.proto.errors import (
+    ErrorCode,
+    IllegalArgumentError,
+    TransactionalIdNotFoundError,
+    UnknownTopicOrPartitionError,
+)
 
 PARTITION = TopicPartition("orders", 1)
 
@@ -175,8 +181,7 @@ def test_produce_writes_all_lines_or_none(cluster: FakeCluster) -> None:
     failed = klamm("produce", "orders", "--transactional", "-k", ":", cluster=cluster, stdin=b"k:d\nk:e\nf\n")
     assert failed.exit_code == 1
     assert failed.stderr == "klamm: line 3: it does not contain the key separator ':'; no line was written\n"
-    committed = ("--isolation-level", "read_committed")
-    assert values(cluster, *committed) == ["a", "b", "c"]
+    assert values(cluster) == ["a", "b", "c"]
     assert klamm("produce", "orders", "--transactional", "--acks", "1", cluster=cluster, stdin=b"").exit_code == 2
     assert klamm("consume", "orders", "--isolation-level", "all", cluster=cluster).exit_code == 2
 
@@ -222,3 +227,55 @@ def test_blocking_clients_read_process_and_write(cluster: FakeCluster) -> None:
     with reader:
         assert sorted(record.value for record in islice(reader, len(wanted))) == wanted
         assert reader.poll(100) == {}, "an aborted record"
+
+
+@pytest.mark.job("slow")
+def test_readers_skip_aborted_records_by_default(cluster: FakeCluster, dead: Producer) -> None:
+    dead.abort_transaction()
+    with dead.transaction():
+        dead.send("orders", b"2", partition=1)
+    with Consumer("orders", bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
+        assert next(consumer).value == b"2"
+    assert values(cluster) == ["2"]
+    assert values(cluster, "--isolation-level", "read_uncommitted") == ["1", "2"]
+
+
+def test_a_partition_ends_at_its_open_transaction(cluster: FakeCluster, dead: Producer) -> None:
+    with Consumer(bootstrap_servers=cluster.bootstrap_servers) as consumer:
+        assert consumer.end_offsets([PARTITION]) == {PARTITION: 0}
+        assert consumer.end_offsets([PARTITION], isolation_level="read_uncommitted") == {PARTITION: 1}
+        with pytest.raises(IllegalArgumentError):
+            consumer.end_offsets([PARTITION], isolation_level="all")  # type: ignore[arg-type]
+
+
+@pytest.mark.job("slow")
+def test_consume_says_when_an_open_transaction_shortens_its_range(cluster: FakeCluster, dead: Producer) -> None:
+    def notes(*options: str) -> str:
+        shown = klamm("consume", "orders", *options, cluster=cluster)
+        assert shown.exit_code == 0
+        return shown.stderr
+
+    dead.commit_transaction()
+    assert not notes("--offset", ":end")
+    dead.begin_transaction()
+    dead.send("orders", b"2", partition=1).get(10)
+    assert "orders-1 from offset 2" in notes("--offset", ":end")
+    assert not notes("--offset", ":1")
+    assert not notes("--offset", ":end", "--isolation-level", "read_uncommitted")
+
+
+@pytest.mark.job("sdk")
+def test_consume_says_when_it_waits_for_an_open_transaction(
+    cluster: FakeCluster, dead: Producer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    notes = []
+
+    def commit_after_note(note: str, _: object) -> None:
+        notes.append(note)
+        dead.commit_transaction()
+
+    monkeypatch.setattr(open_transactions, "_CHECK_INTERVAL_S", 0)
+    monkeypatch.setattr(open_transactions, "say", commit_after_note)
+    assert klamm("consume", "orders", "--max-messages", "1", cluster=cluster).stdout == "1\n"
+    [note] = notes
+    assert "orders-1 from offset 0" in note
