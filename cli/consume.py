@@ -29,7 +29,15 @@ from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic
 from .open_transactions import TransactionWatch, report_shortened_range
 from .record_schemas import Decoding
-from .terminal.output import BootstrapServers, client_errors, connected_admin, fail, reachable_servers, say
+from .terminal.output import (
+    BootstrapServers,
+    client_errors,
+    connected_admin,
+    explained_waits,
+    fail,
+    reachable_servers,
+    say,
+)
 
 if TYPE_CHECKING:
     from ..client.arguments import IsolationLevel
@@ -214,6 +222,7 @@ def consume(
     if max_messages == 0:
         return
     bootstrap_servers = reachable_servers(bootstrap_servers)
+    context.with_resource(explained_waits())
     if share is not None:
         _print_jobs(bootstrap_servers, share, topics, max_messages, layout)
         return

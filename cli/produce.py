@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -36,10 +35,10 @@ from .chosen_registry import RegistryUrl, known_registry, required_registry
 from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
 from .terminal.output import (
     BootstrapServers,
-    SayOnStderr,
     client_errors,
     confirm,
     connected_admin,
+    explained_waits,
     is_interactive,
     parse_pairs,
     reachable_servers,
@@ -72,22 +71,6 @@ class _Outcome:
         self.failed += 1
         failure = (line_number, str(error))
         self.first_failure = min(self.first_failure or failure, failure)
-
-
-@contextmanager
-def _explained_waits() -> Iterator[None]:
-    """Explains on standard error why records wait."""
-    from ..client.produce.wait_log import logger  # imported late, like the producer
-
-    handler = SayOnStderr()
-    level = logger.level
-    logger.addHandler(handler)
-    logger.setLevel(logging.INFO)
-    try:
-        yield
-    finally:
-        logger.setLevel(level)
-        logger.removeHandler(handler)
 
 
 class _LineError(KafkaError):
@@ -238,7 +221,7 @@ def produce(
         transactional_id=f"klamm-produce-{uuid4()}" if transactional else None,
         transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
     )
-    with _explained_waits(), producer:
+    with explained_waits(), producer:
         is_new = not when and _create_if_missing(bootstrap_servers, producer, topic, is_wanted=create_topic)
         if file is None and sys.stdin.isatty():
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)

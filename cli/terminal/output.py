@@ -93,6 +93,18 @@ _WARNINGS.setFormatter(logging.Formatter("klamm: warning: %(message)s"))
 
 
 @contextmanager
+def explained_waits() -> Iterator[None]:
+    """Explains on standard error why a client waits."""
+    logger = logging.getLogger("klamm.client.network.wait_log")
+    handler = SayOnStderr(logging.WARNING)
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+
+
+@contextmanager
 def client_errors() -> Iterator[None]:
     """Turns errors into one line and an exit code, without a stack trace: 1 for a failure, 2 for wrong usage."""
     logging.getLogger("klamm").addHandler(logging.NullHandler())  # the command prints the error itself

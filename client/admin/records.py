@@ -96,11 +96,14 @@ class AsyncRecordAdmin:
             await cluster.refresh({partition.topic for partition in pending})
             reasons = await _ask_leaders(cluster, pending, min(timeout_ms, _WAIT_MS), starts)
             pending = {partition: offset for partition, offset in pending.items() if partition not in starts}
-            if pending and cluster.clock.monotonic_ms() >= deadline_ms:
-                first = min(pending)
-                raise KafkaTimeoutError(f"{first}: {reasons.get(first, 'it has no leader, or does not exist')}")
             if pending:
+                first = min(pending)
+                reason = f"{first}: {reasons.get(first, 'it has no leader, or does not exist')}"
+                if cluster.clock.monotonic_ms() >= deadline_ms:
+                    raise KafkaTimeoutError(reason)
+                cluster.waits.failed("to delete records", reason)
                 await asyncio.sleep(backoff.next_ms() / 1000)
+        cluster.waits.ended("to delete records")
         return starts
 
     async def append_copy(

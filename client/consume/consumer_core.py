@@ -308,8 +308,7 @@ class ConsumerCore:
                 await self._refresh_subscribed()
         except NEVER_CONNECTED:
             raise
-        except KafkaError as error:
-            logger.warning("metadata_refresh_failed error=%s", error)
+        except KafkaError:
             return False
         if self._starting is not None:
             await asyncio.wait([self._starting], timeout=_START_OFFSETS_WAIT_S)
@@ -335,9 +334,8 @@ class ConsumerCore:
                 break
             except NEVER_CONNECTED:
                 return  # `_keep_looking` reports it
-            except KafkaError as error:
-                logger.debug("metadata_refresh_failed error=%s", error)
-            await asyncio.sleep(backoff.next_ms() / 1000)
+            except KafkaError:
+                await asyncio.sleep(backoff.next_ms() / 1000)
         self._start_offsets.note_topics(subscription, self.subscribed_topics())
         self._follow_subscription()
         self._started = subscription
@@ -366,8 +364,8 @@ class ConsumerCore:
                 self._refused = error
                 self._on_data()
                 return
-            except KafkaError as error:
-                logger.debug("metadata_refresh_failed error=%s", error)
+            except KafkaError:
+                pass  # `refresh` has logged it
             else:
                 self._refused = self._hidden_topic()
                 if self._refused is not None:

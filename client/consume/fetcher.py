@@ -102,7 +102,7 @@ class Fetcher:
             return
         now_ms = self._clock.monotonic_ms()
         next_ms: int | None = None
-        leaderless = False
+        leaderless: TopicPartition | None = None
         ready: dict[int, list[tuple[PartitionPosition, Leader]]] = {}
         to_reset: dict[TopicPartition, int] = {}
         with self._lock:
@@ -124,7 +124,7 @@ class Fetcher:
                 if not position.wants_data or (room <= 0 and not position.is_awaited) or is_recreated:
                     continue
                 if leader is None:
-                    leaderless = True
+                    leaderless = topic_partition
                 elif position.retry_at_ms > now_ms:
                     next_ms = position.retry_at_ms if next_ms is None else min(next_ms, position.retry_at_ms)
                 else:
@@ -136,7 +136,10 @@ class Fetcher:
                 for first in range(0, len(entries), PARTITIONS_PER_REQUEST_MAX)[: _FETCHES_PER_BROKER_MAX - under_way]:
                     self._start_fetch(broker_id, entries[first : first + PARTITIONS_PER_REQUEST_MAX], now_ms)
         self._start_resets(to_reset)
-        if leaderless:
+        if leaderless is None:
+            self._cluster.waits.ended("to read")
+        else:
+            self._cluster.waits.failed("to read", f"{leaderless} has no leader")
             self._metadata.want()
         if self._timer is not None:
             self._timer.cancel()
@@ -211,17 +214,19 @@ class Fetcher:
 
     async def _fetch(self, broker_id: int, request: FetchRequest, generations: dict[TopicPartition, int]) -> None:
         timeout_ms = self._config.fetch_max_wait_ms + self._config.request_timeout_ms
+        goal = f"to read from broker {broker_id}"
         response: FetchResponse | None = None
         try:
             response = await self._cluster.call_broker(broker_id, "Fetch", request, timeout_ms)
         except KafkaError as error:
-            logger.info("fetch_failed broker=%d error=%s", broker_id, error)
+            self._cluster.waits.failed(goal, error)
             self._metadata.want(urgent=True)
         wait_ms = self._backoff.next_ms() if response is None else self._config.retry_backoff_ms
         retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
         responses = {} if response is None else {TopicPartition(a.topic, a.partition): a for a in response.partitions}
         if response is not None:
             self._backoff.reset()
+            self._cluster.waits.ended(goal)
         with self._lock:
             for topic_partition, generation in generations.items():
                 position = self._positions.get(topic_partition)
@@ -347,7 +352,7 @@ class Fetcher:
                 on_found=on_found,
             )
         except KafkaError as error:
-            logger.warning("offset_reset_failed error=%s", error)
+            logger.info("offset_reset_failed error=%s", error)
             if not error.retriable:
                 self._report(wanted, error)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 
 from ...proto.broker_pb2 import (
     ListOffsetsRequest,
@@ -17,8 +17,6 @@ from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..structs import OffsetAndTimestamp
-
-logger = logging.getLogger(__name__)
 
 OnFound = Callable[[TopicPartition, OffsetAndTimestamp | None], None]
 OnResponse = Callable[[TopicPartition, PartitionListOffsetsResponse], None]
@@ -99,6 +97,9 @@ async def ask_for_offsets(
             if not any(map(cluster.cache.leader_of, pending)):  # the other partitions get their answers first
                 for topic_partition in pending:
                     cluster.cache.check_allowed(topic_partition.topic)
+            cluster.waits.failed("to look up offsets", reason or f"{min(pending)} has no leader")
+    if timestamps:
+        cluster.waits.ended("to look up offsets")
 
 
 async def _ask(
@@ -150,7 +151,5 @@ def _take_responses(
 
 async def _before_retry(cluster: ClusterClient, pending: Collection[TopicPartition], wait_ms: float) -> None:
     await asyncio.sleep(wait_ms / 1000)
-    try:
+    with suppress(KafkaError):
         await cluster.refresh({topic_partition.topic for topic_partition in pending})
-    except KafkaError as error:
-        logger.info("metadata_refresh_failed error=%s", error)

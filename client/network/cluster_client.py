@@ -34,6 +34,7 @@ from .backoff import client_backoff
 from .metadata_cache import MetadataCache
 from .system_clock import SystemClock
 from .transport import Channels, NotGrpcError, call
+from .wait_log import CLUSTER, PATIENCE_MS, WaitLog
 
 logger = logging.getLogger(__name__)
 
@@ -88,6 +89,7 @@ class ClusterClient:
         self.channels = Channels(
             config.client_id, config, max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE), config.kind
         )
+        self.waits = WaitLog(self.clock.monotonic_ms)
         self.timeouts = GrowingTimeouts()
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
         self.on_change: list[Callable[[], None]] = []
@@ -116,7 +118,7 @@ class ClusterClient:
         A program that uses a thousand topics requests each of them on first use, and not all of them a thousand times
         (KIP-526). With `create`, missing topics are created if the cluster allows it.
 
-        :raises KafkaError: no broker responds
+        :raises KafkaError: no broker responds. This is logged here, so a caller that retries need not log it
         :raises WrongPortError: the bootstrap servers are for Kafka clients, and do not tell their gRPC ports
         :raises SaslAuthenticationFailedError: user or password are wrong, or the brokers ask for them
         :raises IllegalStateError: the client is closed
@@ -187,8 +189,9 @@ class ClusterClient:
         """Returns the first response of several brokers. Each is asked when the one before it is slow or has failed."""
         pending: set[asyncio.Task[tuple[BrokerAddress, MetadataResponse]]] = set()
         errors: list[KafkaError] = []
+        candidates = self._candidates()
         try:
-            for address in self._candidates():
+            for address in candidates:
                 task = asyncio.ensure_future(self._metadata_of(address, request))
                 task.add_done_callback(_take_note)  # avoids a warning if another broker has responded first
                 pending.add(task)
@@ -197,12 +200,18 @@ class ClusterClient:
                 result = _outcome(done, errors)
                 if result is not None:
                     self._last_answered, response = result
+                    self.waits.ended(CLUSTER)
                     return response
             while pending:
-                done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                done, pending = await asyncio.wait(
+                    pending, timeout=PATIENCE_MS / 1000, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    self.waits.failed(CLUSTER, f"no broker responds at {', '.join(map(str, candidates))}", at_once=True)
                 result = _outcome(done, errors)
                 if result is not None:
                     self._last_answered, response = result
+                    self.waits.ended(CLUSTER)
                     return response
         finally:
             for task in pending:
@@ -220,6 +229,7 @@ class ClusterClient:
             # With cached brokers the client has been let in before, and may be again.
             if isinstance(error, _NOT_LET_IN) and not self.cache.brokers:
                 raise error
+        self.waits.failed(CLUSTER, message, at_once=True)
         raise NodeNotReadyError(message)
 
     async def _switch_to_grpc_ports(self) -> bool:

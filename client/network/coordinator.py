@@ -130,28 +130,28 @@ class CoordinatorClient:
         what: str,
         attempt: Callable[[], Awaitable[Response]],
         timeout_ms: float,
-        on_retry: Callable[[KafkaError], None] | None = None,
     ) -> Response:
-        """Retries until the attempt succeeds, fails permanently or times out. `on_retry` gets the errors before that.
+        """Retries until the attempt succeeds, fails permanently or times out.
 
         :raises KafkaTimeoutError: with the last error
         :raises KafkaError: a retry would not help
         """
         backoff = client_backoff(self._cluster.random)
+        goal = f"for a coordinator ({what})"
         reason = "the coordinator did not respond in time"
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 while True:
                     try:
-                        return await attempt()
+                        response = await attempt()
+                        self._cluster.waits.ended(goal)
+                        return response
                     except KafkaError as error:
                         if not error.retriable:
                             raise
                         self.note(error.error_code)
                         reason = str(error)
-                        if on_retry is not None:
-                            on_retry(error)
-                        logger.debug("coordinator_call_failed name=%s what=%s error=%s", self.name, what, error)
+                        self._cluster.waits.failed(goal, f"{self._of}: {error}")
                     await asyncio.sleep(backoff.next_ms() / 1000)
         except TimeoutError:
             self._address = None  # it may hang

@@ -30,6 +30,7 @@ async def ask_every_broker(
     """
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
     backoff = client_backoff(cluster.random)
+    goal = f"to list the {what}"
     while True:
         await cluster.refresh()
         broker_ids = list(cluster.cache.brokers)
@@ -38,12 +39,14 @@ async def ask_every_broker(
             responses
         )
         if error is None:
+            cluster.waits.ended(goal)
             return dict(zip(broker_ids, responses, strict=True))
         if not error.retriable:
             raise error
         wait_ms = backoff.next_ms()
         if cluster.clock.monotonic_ms() + wait_ms >= deadline_ms:
             raise KafkaTimeoutError(f"could not list the {what} in time: {error}")
+        cluster.waits.failed(goal, error)
         await asyncio.sleep(wait_ms / 1000)
 
 

@@ -26,7 +26,9 @@ async def with_leader(
         leader = cluster.cache.leader_of(partition)
         if leader is not None:
             try:
-                return await attempt(leader.broker_id)
+                result = await attempt(leader.broker_id)
+                cluster.waits.ended("for a leader")
+                return result
             except KafkaError as error:
                 failure = error
         else:
@@ -37,5 +39,6 @@ async def with_leader(
         wait_ms = backoff.next_ms()
         if not failure.retriable or cluster.clock.monotonic_ms() + wait_ms >= deadline_ms:
             raise failure
+        cluster.waits.failed("for a leader", failure)
         await asyncio.sleep(wait_ms / 1000)
         await cluster.refresh((partition.topic,))

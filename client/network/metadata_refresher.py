@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -12,8 +11,6 @@ from ...proto.errors import KafkaError
 from ...transport.cancellation import end_tasks
 from .backoff import client_backoff
 from .cluster_client import ClusterClient
-
-logger = logging.getLogger(__name__)
 
 STALLED_AFTER_MS: Final = 500
 """If a request has waited for this long, the client checks whether the leader has changed."""
@@ -34,7 +31,6 @@ class MetadataRefresher:
         self._urgent = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._closed = False
-        self._is_failing = False
         self.to_create: set[str] = set()
         """The next refresh asks the cluster to create these topics."""
 
@@ -73,13 +69,8 @@ class MetadataRefresher:
             if missing:
                 await cluster.refresh(missing, create=True)
             await cluster.refresh()
-        except KafkaError as error:
-            level = logging.DEBUG if self._is_failing else logging.WARNING  # an outage must not fill the log
-            logger.log(level, "metadata_refresh_failed error=%s", error)
-            self._is_failing = True
+        except KafkaError:
             await self._rest()
-        else:
-            self._is_failing = False
         if cluster.cache.version != known:
             self._backoff.reset()
         self._task = None

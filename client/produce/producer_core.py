@@ -400,7 +400,9 @@ class ProducerCore:
                 raise KafkaTimeoutError(
                     f"no metadata for topic {topic!r} within {limit_ms or timeout_ms:g} ms: {reason}"
                 )
+            self.cluster.waits.failed("for a topic", f"{topic}: {reason}")
             await asyncio.sleep(min(backoff.next_ms(), remaining_ms) / 1000)
+        self.cluster.waits.ended("for a topic")
         with self._accumulator.lock, self._accumulator.busy:
             self._keep_fresh(topic)  # a response for other topics may have removed this one
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import Final
 
@@ -13,8 +12,7 @@ from ...proto.identifiers import NONE_ID
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 
-logger = logging.getLogger(__name__)
-
+_GOAL: Final = "for a producer id"
 _ATTEMPT_MS: Final = 2000
 """After this time another broker is asked. An unused id does no harm."""
 
@@ -53,14 +51,16 @@ class ProducerIdSource:
             code = ErrorCode.of(response.error_code)
             if code is ErrorCode.NONE:
                 self.producer_id = response.producer_id
+                self._cluster.waits.ended(_GOAL)
             elif code.retriable:
-                logger.info("init_producer_id_refused error=%s", code.name)
+                self._cluster.waits.failed(_GOAL, response.error_message or code.message)
                 await asyncio.sleep(0.05)
             else:
                 raise error_for(code, response.error_message)
         except KafkaError as error:
-            logger.warning("init_producer_id_failed error=%s", error)
-            if not error.retriable:
+            if error.retriable:
+                self._cluster.waits.failed(_GOAL, error, at_once=True)  # `call_any` has already retried
+            else:
                 self._on_refused(error)
         self._task = None
         self._on_ready()

@@ -26,6 +26,7 @@ from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
+from ..network.wait_log import PATIENCE_MS
 from ..structs import BrokerAddress
 from .accumulator import Accumulator
 from .config import ProducerConfig
@@ -35,7 +36,6 @@ from .produce_stream import ProduceStream, SentBatch
 from .producer_batch import ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
 from .transaction_manager import TransactionManager
-from .wait_log import WaitLog
 
 logger = logging.getLogger(__name__)
 
@@ -114,7 +114,6 @@ class Sender:
         )
         self._metadata = MetadataRefresher(cluster, self.wake_here)
         self._backoff = client_backoff(cluster.random, initial_ms=_BROKEN_WAIT_MS)
-        self._wait_log = WaitLog(cluster.cache, config.delivery_timeout_ms)
         self._tick: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pump_due = False
@@ -513,6 +512,7 @@ class Sender:
     def _on_tick(self) -> None:
         self._tick = None
         now_ms = self._clock.monotonic_ms()
+        self._note_wait(now_ms)
         self._expire(now_ms)
         for stream in list(self._streams.values()):
             stream.check_timeout(now_ms, self._timeout_ms)
@@ -523,10 +523,33 @@ class Sender:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
         self.wake_here()
 
+    def _note_wait(self, now_ms: int) -> None:
+        with self._accumulator.lock, self._accumulator.busy:
+            reason = self._reason_to_wait(now_ms - PATIENCE_MS)
+        # This is outside of the lock, because a handler of the log may send records.
+        if reason is None:
+            self._cluster.waits.ended("to write")
+        else:
+            limit = f"Each record is retried for up to {self._config.delivery_timeout_ms / 1000:g} seconds"
+            self._cluster.waits.failed("to write", f"{reason.rstrip('.')}. {limit}", at_once=True)
+
+    def _reason_to_wait(self, since_ms: int) -> str | None:
+        """Returns what has held up records since this time, or None. Records that only linger do not count."""
+        for queue in self._accumulator.active.values():
+            if not queue.expired(since_ms):
+                continue
+            if self._cluster.cache.leader_of(queue.topic_partition) is None:
+                return f"{queue.topic_partition} has no leader"
+            if queue.last_error:
+                return f"{queue.topic_partition}: {queue.last_error}"
+        for stream in self._streams.values():
+            if stream.waits_since_ms is not None and stream.waits_since_ms < since_ms:
+                return f"broker {stream.broker_id} has not responded"
+        return None
+
     def _expire(self, now_ms: int) -> None:
         before_ms = now_ms - self._config.delivery_timeout_ms
         with self._accumulator.lock, self._accumulator.busy:
-            self._wait_log.look(self._accumulator.active.values(), now_ms)
             expired = [
                 (queue, batch) for queue in self._accumulator.active.values() for batch in queue.expired(before_ms)
             ]

@@ -45,7 +45,6 @@ from ..network.coordinator import CoordinatorClient
 from .config import ProducerConfig
 from .failures import Failures
 from .producer_session import ProducerSession
-from .wait_log import coordinator_wait_log
 
 logger = logging.getLogger(__name__)
 
@@ -392,8 +391,7 @@ class TransactionManager:
             return response
 
         try:
-            on_retry = coordinator_wait_log(self._cluster.clock.monotonic_ms)
-            response = await self._coordinator.retrying(what, attempt, self._remaining_ms(), on_retry)
+            response = await self._coordinator.retrying(what, attempt, self._remaining_ms())
         except _FENCED:
             self.state = State.FENCED
             self._accept(False)

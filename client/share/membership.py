@@ -36,7 +36,6 @@ _JOIN_MS_MAX: Final = 10_000
 """After this time, another broker is tried."""
 _STABLE_S: Final = 1.0
 """A stream that ends sooner counts as a failed attempt. Also the pause after an error that a retry will not fix."""
-_WARN_EVERY: Final = 40
 _TIMEOUT_MS_MAX: Final = 2**62
 """A longer `job_timeout_ms` does not fit into a subscription, and counts as none."""
 
@@ -54,6 +53,7 @@ class Membership:
         self._on_joined = on_joined
         self._on_refused = on_refused
         self._cluster = ClusterClient(config)
+        self._goal = f"to join the share group {config.group_id!r}"
         self._backoff = client_backoff(self._cluster.random, initial_ms=config.retry_backoff_ms)
         self._failed: set[BrokerAddress] = set()  # tried since the last stream that worked
         self._subscribing = asyncio.Lock()
@@ -165,6 +165,7 @@ class Membership:
             if now_s() - began_s >= _STABLE_S:
                 self._failed.clear()
                 self._backoff.reset()
+                self._cluster.waits.ended(self._goal)
             if running.done():
                 return
             try:
@@ -191,8 +192,7 @@ class Membership:
 
     async def _pause(self, error: KafkaError) -> None:
         wait_ms = self._backoff.next_ms()
-        level = logging.WARNING if self._backoff.failures % _WARN_EVERY == 0 else logging.INFO
-        logger.log(level, "share_group_connection_failed group=%s error=%s", self._config.group_id, error)
+        self._cluster.waits.failed(self._goal, error)
         await asyncio.sleep(self._cluster.pause_ms(wait_ms) / 1000)
 
     async def _join(self, subscription: pb.Subscription) -> JobStream:

@@ -297,6 +297,8 @@ class GroupMember:
             )
 
     def _warn_of_slow_join(self) -> None:
+        if self._coordinator.address is None:
+            return  # the join has not reached the group
         logger.warning(
             "group_join_slow group=%s: the group is probably waiting for a member that does not read, such as a "
             "consumer that was not closed, an interrupted notebook cell or a killed program; `klamm groups describe "
@@ -335,6 +337,7 @@ class GroupMember:
         finally:
             warning.cancel()
         self._coordinator.note(result.error)
+        self._note_wait(result.error, result.message)
         self._act(self._machine.join_answered(instruction.attempt, result, self._clock.monotonic_ms()))
 
     def _subscription(self, assignor: Assignor) -> ConsumerProtocolSubscription:
@@ -400,8 +403,16 @@ class GroupMember:
         if code is not ErrorCode.NONE:
             logger.info("group_heartbeat_refused group=%s error=%s", self.group_id, code.name)
             self._coordinator.note(code)
+        self._note_wait(code, message)
         now_ms = self._clock.monotonic_ms()
         self._act(self._machine.heartbeat_answered(instruction.generation_id, code, now_ms, message))
+
+    def _note_wait(self, code: ErrorCode, message: str) -> None:
+        goal = f"for the coordinator of group {self.group_id!r}"
+        if code.retriable:
+            self._cluster.waits.failed(goal, message or code.message)
+        else:
+            self._cluster.waits.ended(goal)
 
     async def _leave(self, instruction: SendLeave, timeout_ms: float = _LEAVE_TIMEOUT_MS) -> None:
         """Tries to leave the group. If this fails, the coordinator removes the member after its session timeout."""

@@ -361,7 +361,7 @@ class GroupOffsets:
                 committed = await self.fetch(waiting, self._config.request_timeout_ms)
                 break
             except KafkaError as error:
-                logger.warning("committed_offsets_unknown group=%s error=%s", self._coordinator.name, error)
+                logger.info("committed_offsets_unknown group=%s error=%s", self._coordinator.name, error)
                 if not error.retriable:
                     failure = error
                     break

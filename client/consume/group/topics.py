@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 
 from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolError, ConsumerProtocolSubscription
@@ -66,10 +67,8 @@ class GroupTopics:
 
     async def refresh(self) -> None:
         """Requests metadata. If there is no response, the known metadata is used."""
-        try:
+        with suppress(KafkaError):
             await self._cluster.refresh()
-        except KafkaError as error:
-            logger.warning("metadata_refresh_failed error=%s", error)
 
     async def compute_assignment(self, joined: Iterable[object], assignor: Assignor, *, skip: bool) -> dict[str, bytes]:
         """Returns the encoded assignment of each member, or nothing with `skip`, if this member only needs to know that

@@ -15,7 +15,8 @@ from harness.fake_orders import cluster_with_orders
 from harness.klamm_command import KLAMM, klamm
 from klamm.cli.terminal import output
 from klamm.client import Admin
-from klamm.client.produce import wait_log
+from klamm.client.network.wait_log import WaitLog
+from klamm.client.produce import sender
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
@@ -81,21 +82,23 @@ def test_one_partition_is_singular(cluster: FakeCluster) -> None:
 
 
 def test_produce_says_once_why_it_waits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wait_log, "_PATIENCE_MS", 0)
+    monkeypatch.setattr(sender, "PATIENCE_MS", 0)
     fault = ProduceFault(error=ErrorCode.NOT_ENOUGH_REPLICAS, times=10**6)
     cluster.faults.append(fault)
-    look, looks_at_a_refusal = wait_log.WaitLog.look, []
+    failed = WaitLog.failed
+    looks_at_a_refusal = []
 
-    def end_the_fault_after_three_looks(log: wait_log.WaitLog, queues: Any, now_ms: int) -> None:
-        look(log, queues, now_ms)
-        looks_at_a_refusal.extend(queue for queue in queues if queue.last_error)
+    def end_the_fault_after_three_looks(log: WaitLog, goal: str, reason: object, **options: Any) -> None:
+        if "NOT_ENOUGH_REPLICAS" in str(reason):  # without patience, the first request would count as a wait too
+            failed(log, goal, reason, **options)
+            looks_at_a_refusal.append(reason)
         if len(looks_at_a_refusal) == 3:
             fault.times = 1
 
-    monkeypatch.setattr(wait_log.WaitLog, "look", end_the_fault_after_three_looks)
+    monkeypatch.setattr(WaitLog, "failed", end_the_fault_after_three_looks)
     done = klamm("produce", "orders", "-p", "1", cluster=cluster, stdin=b"x\n")
     waiting, wrote = done.stderr.splitlines()
-    assert waiting.startswith("Waiting to write to orders-1: NOT_ENOUGH_REPLICAS: ")
+    assert waiting.startswith("Waiting to write: orders-1: NOT_ENOUGH_REPLICAS: ")
     assert waiting.endswith("retried for up to 120 seconds.")
     assert (done.exit_code, done.stdout, wrote) == (0, "", "Wrote 1 record to orders.")
 
