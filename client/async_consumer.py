@@ -220,8 +220,11 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
                     break
                 await membership.wait(remaining_s if membership.is_busy else core.wait_s(remaining_s, only))
             return None
-        except BaseException:
+        except BaseException as error:
             core.fetched.take_back(caller)
+            # A notebook interrupts a cell by cancelling it. Outside of an interactive session, that is only a timeout.
+            if core.group is not None and isinstance(error, asyncio.CancelledError) and hasattr(sys, "ps1"):
+                core.group.poll_interrupted()
             raise
         finally:
             core.poll_ends(caller)

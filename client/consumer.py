@@ -189,9 +189,11 @@ class Consumer(ConsumerBase, Generic[V, K]):
             result = self._repeat(core, attempt, timeout_ms)
             core.poll_ends(self._caller)
             return result
-        except BaseException:
+        except BaseException as error:
             core.fetched.take_back(self._caller)
             core.poll_ends(self._caller)
+            if core.group is not None and isinstance(error, KeyboardInterrupt):
+                core.group.poll_interrupted()
             raise
 
     def _repeat(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
 from ....proto.identifiers import TopicPartition
+from ....transport.cancellation import end_tasks
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...structs import OffsetAndMetadata
@@ -18,6 +20,9 @@ from .member import GroupMember
 from .member_state import MemberState
 from .offsets import CommitCallback, GroupOffsets
 from .rebalance import Rebalance, Steps
+
+_interrupted: set[ConsumerGroup] = set()
+"""The open consumers of this process whose last read was interrupted."""
 
 
 class ConsumerGroup:
@@ -53,11 +58,13 @@ class ConsumerGroup:
         )
         self.rebalance = Rebalance(config, self._clock, self.member, self.offsets, assignment, self.look)
         self._next_auto_commit_ms = self._clock.monotonic_ms() + config.auto_commit_interval_ms
+        self._making_way: asyncio.Task[None] | None = None
 
     # --- membership -----------------------------------------------------------------------------------------------
 
     def subscribe(self, subscription: Subscription) -> None:
         """Joins the group. If it has already joined and the subscription is new, the group rebalances."""
+        self._replace_interrupted()
         has_new_listener = self.rebalance.set_listener(subscription.listener)
         self.member.last_poll_ms = self._clock.monotonic_ms()
         self._loop.call_soon_threadsafe(
@@ -71,6 +78,7 @@ class ConsumerGroup:
     def poll_begins(self) -> None:
         """Notes that the user has called poll(), so the program is alive even if this call waits for a long time."""
         self.member.polling = True
+        _interrupted.discard(self)
 
     def poll_ends(self) -> None:
         """Notes that poll() returns. The user now has `max_poll_interval_ms` to process the records."""
@@ -115,9 +123,40 @@ class ConsumerGroup:
 
     async def close(self) -> None:
         """Cancels all running operations."""
+        _interrupted.discard(self)
+        await end_tasks(self._making_way)
         await self.member.close()
         await self.offsets.close()
         await self.coordinator.close()
+
+    # --- interrupted reads ----------------------------------------------------------------------------------------
+
+    def poll_interrupted(self) -> None:
+        """Lets the next consumer of this group in this process replace this one, unless this one reads again first.
+
+        A notebook keeps the traceback of an interrupted cell, and with it the consumer, so the cell's next run would
+        wait for `max_poll_interval_ms`. Leaving at once would break programs that catch the interrupt and commit.
+        """
+        _interrupted.add(self)
+
+    def _replace_interrupted(self) -> None:
+        _interrupted.discard(self)
+        for other in list(_interrupted):
+            is_same_cluster = other._config.bootstrap_servers == self._config.bootstrap_servers
+            if is_same_cluster and other._config.group_id == self._config.group_id:
+                with suppress(RuntimeError):  # its event loop is closed, so its session will time out
+                    other._loop.call_soon_threadsafe(other._begin_to_make_way)
+
+    def _begin_to_make_way(self) -> None:
+        if self in _interrupted and (self._making_way is None or self._making_way.done()):
+            self._making_way = self._loop.create_task(self._make_way())
+
+    async def _make_way(self) -> None:
+        if not self.member.lost and (offsets := self.offsets.finished()):
+            await self.offsets.commit_or_warn(offsets, self._config.request_timeout_ms)
+        if self in _interrupted and not self.member.polling:
+            _interrupted.discard(self)
+            self.member.leave_until_poll("a new consumer replaces this interrupted one")
 
     # --- commits --------------------------------------------------------------------------------------------------
 

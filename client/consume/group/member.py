@@ -214,6 +214,10 @@ class GroupMember:
             if isinstance(instruction, SendLeave):
                 await self._leave(instruction, min(limit_ms, _LEAVE_TIMEOUT_MS))
 
+    def leave_until_poll(self, reason: str) -> None:
+        """Leaves the group, but keeps the subscription, so that the next poll() joins again."""
+        self._act(self._machine.leave_until_poll(reason))
+
     async def close(self) -> None:
         """Cancels all running operations."""
         self._closed = True
@@ -301,7 +305,7 @@ class GroupMember:
             return  # the join has not reached the group
         logger.warning(
             "group_join_slow group=%s: the group is probably waiting for a member that does not read, such as a "
-            "consumer that was not closed, an interrupted notebook cell or a killed program; `klamm groups describe "
+            "consumer that was not closed, a failed notebook cell or a killed program; `klamm groups describe "
             "%s` lists the members",
             self.group_id,
             self.group_id,

@@ -299,7 +299,9 @@ class MemberStateMachine:
     def tick(self, now_ms: int) -> Instructions:
         """Does what is due: heartbeats, another attempt to join, or leaving because the user does not call poll()."""
         if self.member_id and now_ms - self._last_poll_ms >= self._max_poll_interval_ms:
-            return self._poll_overdue(now_ms)
+            self._last_poll_ms = now_ms
+            reason = f"poll() was not called within max_poll_interval_ms={self._max_poll_interval_ms}"
+            return self.leave_until_poll(reason)
         if self._retry_at_ms is not None and now_ms >= self._retry_at_ms:
             return self._send_join()
         if self._has_heartbeat and now_ms >= self._next_heartbeat_ms:
@@ -312,20 +314,16 @@ class MemberStateMachine:
     def _has_heartbeat(self) -> bool:
         return self.generation_id is not None and self.state in _WITH_HEARTBEAT and self._heartbeat_sent_ms is None
 
-    def _poll_overdue(self, now_ms: int) -> Instructions:
-        """Gives up the partitions, because the user has not called poll() for `max_poll_interval_ms`.
-
-        The next poll() joins again.
+    def leave_until_poll(self, reason: str) -> Instructions:
+        """Gives up the partitions, because the user does not call poll(). The next poll() joins again.
 
         A static member only stops sending heartbeats, and is removed after its session timeout (KIP-345).
         """
-        self._last_poll_ms = now_ms
         if self.state in (MemberState.UNJOINED, MemberState.FENCED):
             return []
         member_id = self.member_id
         instructions = self._lose(keep_member_id=False)
-        if not self._is_static:
-            reason = f"poll() was not called within max_poll_interval_ms={self._max_poll_interval_ms}"
+        if member_id and not self._is_static:
             instructions.append(SendLeave(member_id, reason))
         return instructions
 

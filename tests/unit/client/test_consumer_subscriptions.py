@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_orders import cluster_with_orders, fill, offsets
 from harness.sdk_consumers import FAST, P0, Listener, World, blocking, has, read, run, until
-from klamm.client import AsyncConsumer, IllegalStateError, NoOffsetForPartitionError, TopicPartition
+from klamm.client import AsyncConsumer, Consumer, IllegalStateError, NoOffsetForPartitionError, TopicPartition
 from klamm.client.consume.group import member
 
 pytestmark = pytest.mark.job("slow")
@@ -198,3 +200,54 @@ def test_a_join_that_waits_for_an_idle_member_says_so(
         await until(lambda: "group_join_slow" in caplog.text)
 
     run(body)
+
+
+def interrupt_at_the_end(consumer: Consumer, records: int) -> None:
+    for _ in range(records):
+        next(consumer)
+    with patch.object(consumer._waiter, "wait", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        next(consumer)
+
+
+def test_a_new_consumer_replaces_an_interrupted_one(cluster: FakeCluster) -> None:
+    fill(cluster, 0, 3)
+    with blocking(cluster) as interrupted:
+        interrupt_at_the_end(interrupted, records=3)
+        fill(cluster, 0, 2)
+        with blocking(cluster) as successor:
+            assert next(successor).offset == 3
+        assert next(interrupted).offset == 4
+
+
+def test_an_interrupted_consumer_without_a_successor_can_commit(cluster: FakeCluster) -> None:
+    fill(cluster, 0, 3)
+    with blocking(cluster, enable_auto_commit=False) as interrupted:
+        interrupt_at_the_end(interrupted, records=3)
+        with blocking(cluster, group_id="other") as unrelated:
+            next(unrelated)
+        interrupted.commit()
+        assert interrupted.committed(P0) == 3
+
+
+@pytest.mark.parametrize("is_interactive", [True, False])
+def test_a_cancelled_read_is_an_interrupt_only_in_a_notebook(
+    is_interactive: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(world: World) -> None:
+        cancelled = await world.consumer("orders")
+        await read(10, cancelled)
+        member_id = cancelled.group_metadata().member_id
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(cancelled.getone(), 0.01)
+        successor = await world.consumer("orders")
+        if is_interactive:
+            fill(world.cluster, 0, 1)
+            assert (await successor.getone()).offset == 10
+        else:
+            await until(lambda: successor.group_metadata().generation_id is not None, successor, cancelled)
+            assert cancelled.group_metadata().member_id == member_id
+
+    monkeypatch.setattr(sys, "ps1", ">>> ", raising=False)
+    if not is_interactive:
+        monkeypatch.delattr(sys, "ps1")
+    run(body, partitions=1)
