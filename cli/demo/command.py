@@ -22,8 +22,8 @@ def demo_failover(
         Path | None, typer.Option(help="Keep data and logs in this folder, which must not exist yet.")
     ] = None,
     lines: Annotated[
-        int | None, typer.Option(min=20_000, help="Write only this many lines. Default: all, about 20 MB.")
-    ] = None,
+        int, typer.Option(min=20_000, help="Write at most this many lines of Python's standard library.")
+    ] = 50_000,
 ) -> None:
     """Kill nodes under load, and check that no record is lost.
 

@@ -1,6 +1,6 @@
 """Implements `klamm demo failover`, which kills brokers and controllers under load and then checks every record.
 
-It starts its own cluster on free ports, and writes the lines of the standard library's source code with acks=all and
+It starts its own cluster on free ports, and writes lines of the standard library's source code with acks=all and
 idempotence, while a consumer reads them. During this time, a leader and the active controller are killed, a
 follower is paused, and a bit is flipped in a leader's log (`faults.py`). At the end, everything is read back and
 compared, and the replicas must have identical bytes (`verify.py`, `check.py`).

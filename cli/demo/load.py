@@ -1,7 +1,7 @@
 """The load of the failover demo: the records, a producer that sends them, and a consumer that reads them at the same
 time.
 
-The records are the lines of all .py files in the standard library of the running Python. The files are interleaved, so
+The records are lines of the .py files in the standard library of the running Python. The files are interleaved, so
 that all partitions always have records in flight. The path of a file is the key of its lines, which are sent in order.
 """
 
@@ -25,7 +25,7 @@ PACE_SLICE_SECONDS: Final = 0.01
 TAIL_SECONDS: Final = 5.0
 POLL_MS: Final = 200
 NOT_ACKED: Final = -1
-LISTEN_EACH: Final = 25
+LISTEN_EACH: Final = 4
 
 
 def read_body(folder: Path | None = None, *, lines_max: int | None = None) -> list[SentRecord]:
