@@ -234,7 +234,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
                     response = self._thread.run(step.call())
                 else:
                     response = step.function(*step.arguments)
-                    if asyncio.iscoroutine(response):
+                    if response is not None and asyncio.iscoroutine(response):
                         response.close()
                         raise KafkaConfigurationError(
                             f"{step.function!r} is a coroutine function; use an AsyncConsumer, or a plain function"

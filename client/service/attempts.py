@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import traceback
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -47,6 +47,9 @@ class Attempts:
         self._handler = options.handler
         if options.is_async:
             self._handler = partial(call_handler, options.handler, options.producer)
+        self._deserialize: Callable[[ConsumerRecord], object] | None = None
+        if (deserializer := core.deserializer) is not None:
+            self._deserialize = deserializer.deserialize_async if options.is_async else deserializer.deserialize
         time_limits = {"max_poll_interval_ms": core.config.max_poll_interval_ms}
         producer = options.producer_core()
         if producer is not None and producer.transactions is not None:
@@ -54,26 +57,29 @@ class Attempts:
         self._time_limit_name = min(time_limits, key=time_limits.__getitem__)
         self.time_limit_ms = time_limits[self._time_limit_name]
 
-    def handle(self, record: ConsumerRecord) -> Generator[InUserCode, Any, bool]:
+    def handle(self, record: ConsumerRecord, began_ms: int) -> Generator[InUserCode, Any, bool]:
         """Calls the handler, or sends a dead letter. Returns False if a letter is needed, but has no topic."""
         suspect = self.suspects.get(record)
         if suspect is not None:
             suspect.may_retry_early = False  # until it fails through its own fault again
             suspect.slow_reason = ""
-        if suspect is None or suspect.final_error is None:
+            if suspect.final_error is not None:
+                return (yield from self._give_up(record, suspect))
+        # The handler may change the list of headers, and neither the next attempt nor a dead letter may see that.
+        readable = record._with(record.key, record.value)
+        readable._headers = list(record._headers or ())
+        if self._deserialize is not None:
             try:
-                readable = yield from self._deserialize(record)
+                readable = yield InUserCode(self._deserialize, (readable,))
             except BadRecordError as error:
-                suspect = self.suspects.add(record)
-                suspect.attempts += 1
-                suspect.is_bad = True
-                suspect.final_error = error
-            else:
-                yield from self._call_handler(readable)
-                return True
-        if self._options.dead_letter_topic is None:
-            return False
-        yield self._send_dead_letter(record, suspect)
+                return (yield from self._give_up(record, self._note_unreadable(record, error)))
+        try:
+            yield InUserCode(self._handler, (readable,))
+        except Exception as error:
+            self._note_failed_call(record, error, began_ms)
+            raise
+        self.guard.handler_succeeded()
+        self._note_if_slow(record, began_ms)
         return True
 
     def failed(self, failures: Sequence[tuple[ConsumerRecord, Exception]], *, is_early: bool) -> None:
@@ -161,29 +167,18 @@ class Attempts:
             error.add_note(f"The service has stopped at {_address(record)}, after max_consecutive_failures={limit}.")
             raise error
 
-    def _deserialize(self, record: ConsumerRecord) -> Generator[InUserCode, Any, ConsumerRecord]:
-        # The handler may change the list of headers, and neither the next attempt nor a dead letter may see that.
-        copy = record._with(record.key, record.value)
-        copy._headers = list(record.headers)
-        deserializer = self._core.deserializer
-        if deserializer is None:
-            return copy
-        deserialize = deserializer.deserialize_async if self._options.is_async else deserializer.deserialize
-        readable: ConsumerRecord = yield InUserCode(deserialize, (copy,))
-        return readable
+    def _note_unreadable(self, record: ConsumerRecord, error: BadRecordError) -> Suspect:
+        suspect = self.suspects.add(record)
+        suspect.attempts += 1
+        suspect.is_bad = True
+        suspect.final_error = error
+        return suspect
 
-    def _call_handler(self, record: ConsumerRecord) -> Generator[InUserCode, Any, None]:
-        began_ms = self._clock.monotonic_ms()
-        try:
-            yield InUserCode(self._handler, (record,))
-        except Exception as error:
-            if fault_of(error) is Fault.RECORD and self.suspects.get(record) is None:
-                self.suspects.add(record).successes_before = self.guard.successes
-            if isinstance(error, KafkaError) and not error.retriable:
-                self._note_if_slow(record, began_ms)  # the handler may have found that its transaction has timed out
-            raise
-        self.guard.handler_succeeded()
-        self._note_if_slow(record, began_ms)
+    def _note_failed_call(self, record: ConsumerRecord, error: Exception, began_ms: int) -> None:
+        if fault_of(error) is Fault.RECORD and self.suspects.get(record) is None:
+            self.suspects.add(record).successes_before = self.guard.successes
+        if isinstance(error, KafkaError) and not error.retriable:
+            self._note_if_slow(record, began_ms)  # the handler may have found that its transaction has timed out
 
     def _note_if_slow(self, record: ConsumerRecord, began_ms: int) -> None:
         if self._clock.monotonic_ms() - began_ms > self.time_limit_ms:
@@ -240,6 +235,12 @@ class Attempts:
             self._core.cluster.random, initial_ms=self._options.retry_backoff_ms, max_ms=_PAUSE_MS_MAX, patience=1
         )
         suspect.retry_at_ms = self._clock.monotonic_ms() + backoff.pause_after_ms(suspect.attempts)
+
+    def _give_up(self, record: ConsumerRecord, suspect: Suspect) -> Generator[InUserCode, Any, bool]:
+        if self._options.dead_letter_topic is None:
+            return False
+        yield self._send_dead_letter(record, suspect)
+        return True
 
     def _send_dead_letter(self, record: ConsumerRecord, suspect: Suspect) -> InUserCode:
         producer = self._options.producer

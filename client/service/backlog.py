@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from itertools import chain, takewhile
+from typing import Any
 
 from ...proto.errors import CommitFailedError
-from ...proto.identifiers import TopicPartition
 from ..consume.assignment import Assignment
 from ..consume.fetched_records import Polled
 from ..consume.group.offset_messages import ConsumedOffset, Offsets
@@ -35,7 +35,8 @@ class Backlog:
 
     def is_active(self, record: ConsumerRecord) -> bool:
         """Returns False if the record's partition has been paused or given up since the poll."""
-        position = self._assignment.positions.get(TopicPartition(record.topic, record.partition))
+        partition: Any = (record.topic, record.partition)  # equals a TopicPartition, and is much cheaper to make
+        position = self._assignment.positions.get(partition)
         return position is not None and not position.paused
 
     def first_of_each_key(self) -> list[ConsumerRecord]:

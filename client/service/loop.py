@@ -154,8 +154,10 @@ class ServiceLoop:
         """Returns a step that waits for the cluster, but not for long once the service must stop."""
         return OnLoop(partial(self._watchdog.wait_for, call))
 
-    def _show_life(self) -> None:
-        self._group.member.last_poll_ms = self._clock.monotonic_ms()
+    def _show_life(self) -> int:
+        """Counts as a poll, so that the consumer stays in its group. Returns the time."""
+        now_ms = self._group.member.last_poll_ms = self._clock.monotonic_ms()
+        return now_ms
 
     # --- polls and rounds -----------------------------------------------------------------------------------------
 
@@ -269,9 +271,9 @@ class ServiceLoop:
             await asyncio.gather(*running, return_exceptions=True)
 
     def _handle(self, work: Round, record: ConsumerRecord) -> Steps:
-        self._show_life()
+        began_ms = self._show_life()
         try:
-            is_handled = yield from self._attempts.handle(record)
+            is_handled = yield from self._attempts.handle(record, began_ms)
         except Exception as error:  # noqa: BLE001  # a handler can raise anything
             work.failed(record, error)
             if fault_of(error) is not Fault.RECORD:

@@ -44,7 +44,7 @@ class OnLoop:
     call: Callable[[], Coroutine[Any, Any, Any]]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a service makes one for each record, and a frozen one takes twice as long
 class InUserCode:
     """A function that is called in the user's thread. An AsyncConsumer awaits its result if possible."""
 
