@@ -1,6 +1,8 @@
 """The client with OpenTelemetry traces. To switch them on, import it from here: `klamm.client.tracing.Producer`.
 
-Each record carries the context of its sender in the header `traceparent` (W3C Trace Context), and consumers link to it.
+Each record carries the context of its sender in the header `traceparent` (W3C Trace Context), and the work on the
+record continues that trace.
+
 Names and attributes follow OpenTelemetry's conventions for messaging and Kafka, which are still in development and may
 change. They are all in this module.
 
@@ -15,27 +17,27 @@ Example:
         producer.send("orders", b"tea")  # in a span of its own
 
     with Consumer("orders", auto_offset_reset="earliest") as consumer:
-        print(next(consumer).value)
+        for record in consumer:
+            print(record.value)  # in a child of that span
+            break
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+import inspect
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
-from functools import partial
-from time import time_ns
-from typing import Any, Final
+from functools import partial, wraps
+from typing import Any, Final, Generic, Self
 
 from opentelemetry import context, propagate, trace
 from opentelemetry.propagators.textmap import Getter, Setter
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from ..proto.errors import KafkaError
-from ..proto.identifiers import TopicPartition
 from .async_consumer import AsyncConsumer as PlainAsyncConsumer
 from .async_consumer import Read
-from .consume.fetched_records import Polled
 from .consumer import Consumer as PlainConsumer
 from .consumer_record import K, V
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture, observe
@@ -44,12 +46,12 @@ from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
 from .share_consumer import AsyncShareConsumer as PlainAsyncShareConsumer
 from .share_consumer import ShareConsumer as PlainShareConsumer
-from .structs import ConsumerRecord, GivenOffsets, Partition, RecordMetadata
+from .structs import ConsumerRecord, RecordMetadata
 
 __all__ = ["AsyncConsumer", "AsyncProducer", "AsyncShareConsumer", "Consumer", "Producer", "ShareConsumer"]
 
-_LINKS_MAX: Final = 128
-"""The SDKs keep no more by default."""
+_RECORD_KEY: Final = context.create_key("klamm-record")
+"""In the context of a span `process <topic>`, this is its record."""
 _tracer: Final = trace.get_tracer("klamm")
 
 Headers = list[tuple[str, bytes | None]]
@@ -172,133 +174,181 @@ class AsyncProducer(PlainAsyncProducer[V, K]):
 # --- consumers -----------------------------------------------------------------------------------------------------
 
 
-def _links(records: Iterable[ConsumerRecord]) -> list[Link]:
-    """Returns links to the spans that sent these records."""
-    links = []
-    for record in records:
-        sender = trace.get_current_span(propagate.extract(record.headers, context.Context(), _GETTER))
-        if sender.get_span_context().is_valid:
-            links.append(Link(sender.get_span_context()))
-            if len(links) == _LINKS_MAX:
-                break
-    return links
-
-
-def _trace_poll(consumer: Any, polled: Polled, began_ns: int) -> None:
-    """Records one span for each topic of a poll. Polls that return nothing leave no trace."""
-    by_topic: dict[str, list[ConsumerRecord]] = {}
-    for partition, records in polled.items():
-        by_topic.setdefault(partition.topic, []).extend(records)
-    for topic, records in by_topic.items():
-        attributes = _consumer_attributes(consumer, "poll", "receive", topic)
-        attributes["messaging.batch.message_count"] = len(records)
-        _tracer.start_span(
-            f"poll {topic}", kind=SpanKind.CLIENT, attributes=attributes, links=_links(records), start_time=began_ns
-        ).end()
-
-
-def _consumer_attributes(consumer: Any, name: str, kind: str, topic: str | None = None) -> dict[str, Any]:
-    return _attributes(
-        name,
-        kind,
+def _begin_processing(consumer: Any, record: ConsumerRecord) -> context.Context:
+    """Starts the span for the work on a record. Returns a context with that span and the sender's baggage."""
+    attributes = _attributes(
+        "process",
+        "process",
         consumer,
-        messaging_destination_name=topic,
+        messaging_destination_name=record.topic,
+        messaging_destination_partition_id=str(record.partition),
+        messaging_kafka_offset=record.offset,
         messaging_consumer_group_name=consumer._config.group_id,
     )
+    parent = propagate.extract(record.headers, context.get_current(), _GETTER)
+    sender = trace.get_current_span(parent).get_span_context()
+    # The conventions ask for the link even if the sender is also the parent.
+    links = [Link(sender)] if sender.is_remote else []
+    span = _tracer.start_span(f"process {record.topic}", parent, SpanKind.CONSUMER, attributes, links)
+    return context.set_value(_RECORD_KEY, record, trace.set_span_in_context(span, parent))
 
 
 @contextmanager
 def _processing(consumer: Any, record: ConsumerRecord) -> Iterator[Span]:
-    attributes = _consumer_attributes(consumer, "process", "process", record.topic)
-    attributes["messaging.destination.partition.id"] = str(record.partition)
-    attributes["messaging.kafka.offset"] = record.offset
-    with _tracer.start_as_current_span(
-        f"process {record.topic}",
-        kind=SpanKind.CONSUMER,
-        attributes=attributes,
-        links=_links((record,)),
-        set_status_on_exception=False,
-    ) as span:
-        try:
-            yield span
-        except GeneratorExit:
-            raise
-        except BaseException as error:
-            _fail(span, error)
-            raise
+    has_span = context.get_value(_RECORD_KEY) is record  # from a loop or from `run`
+    token = context.attach(context.get_current() if has_span else _begin_processing(consumer, record))
+    span = trace.get_current_span()
+    try:
+        yield span
+    except GeneratorExit:
+        raise
+    except BaseException as error:
+        span.record_exception(error)
+        _fail(span, error)
+        raise
+    finally:
+        context.detach(token)
+        if not has_span:
+            span.end()
 
 
-@contextmanager
-def _committing(consumer: Any) -> Iterator[None]:
-    attributes = _consumer_attributes(consumer, "commit", "settle")
-    with _tracer.start_as_current_span("commit", kind=SpanKind.CLIENT, attributes=attributes) as span:
-        try:
-            yield
-        except KafkaError as error:
-            _fail(span, error)
-            raise
+class _LoopSpan:
+    """The span of a loop's current record. It lasts until the loop asks for another record or drops its iterator.
+
+    A generator with a `with` block would be shorter. But it cannot be continued after a bad record, and after a
+    `break`, asyncio closes it later and in another task, so the span would remain the current one.
+    """
+
+    def __init__(self, consumer: Any) -> None:
+        self._consumer = consumer
+        self._outer = context.get_current()
+        self._inner: context.Context | None = None
+
+    def begin(self, record: ConsumerRecord) -> None:
+        self._outer = context.get_current()
+        self._inner = _begin_processing(self._consumer, record)
+        context.attach(self._inner)
+
+    def end(self) -> None:
+        if self._inner is None:
+            return
+        # `detach` would fail if the program has passed the iterator on to another thread or task.
+        if context.get_current() is self._inner:
+            context.attach(self._outer)
+        trace.get_current_span(self._inner).end()
+        self._inner = None
+
+    def __del__(self) -> None:
+        self.end()
+
+
+class _Loop(Generic[V, K]):
+    def __init__(self, consumer: Consumer[V, K], records: Iterator[ConsumerRecord[V, K]]) -> None:
+        self._records = records
+        self._span = _LoopSpan(consumer)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ConsumerRecord[V, K]:
+        self._span.end()
+        record = next(self._records)
+        self._span.begin(record)
+        return record
+
+
+class _AsyncLoop(Generic[V, K]):
+    def __init__(self, consumer: AsyncConsumer[V, K]) -> None:
+        self._consumer = consumer
+        self._span = _LoopSpan(consumer)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __anext__(self) -> Read[ConsumerRecord[V, K]]:
+        # The consumer must see which task asks, although `wait_for` may run the coroutine in another one.
+        self._span.end()
+        return self._begin_after(anext(self._consumer))
+
+    async def _begin_after(self, read: Read[ConsumerRecord[V, K]]) -> ConsumerRecord[V, K]:
+        record = await read
+        self._span.begin(record)
+        return record
+
+
+def _may_wrap(handler: object) -> bool:
+    """Returns False for a handler that `run` must see as it is, so that it can refuse it."""
+    return callable(handler) and not inspect.isgeneratorfunction(handler) and not inspect.isasyncgenfunction(handler)
 
 
 class Consumer(PlainConsumer[V, K]):
-    """A `klamm.client.Consumer` with spans `poll <topic>` and `commit`.
+    """A `klamm.client.Consumer` with a span `process <topic>` for each record of `run` or of a `for` loop.
 
-    Your own work on a record gets a span `process <topic>` with `with consumer.processing(record):`.
+    Its parent is the span that sent the record. After `poll` or `next`, use `with consumer.processing(record):`.
     """
 
-    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
-        """Polls like the plain consumer, with a span for each topic that has returned records."""
-        began_ns = time_ns()
-        polled = super().poll(timeout_ms, max_records)
-        _trace_poll(self, polled, began_ns)
-        return polled
+    def run(
+        self, handler: Callable[[ConsumerRecord[V, K]], object], producer: PlainProducer | None = None, **options: Any
+    ) -> None:
+        """Runs a service like the plain consumer, with a span for each call of the handler."""
 
-    def processing(self, record: ConsumerRecord) -> Any:
-        """Returns a context manager in which all spans belong to the record, including those of other libraries."""
+        @wraps(handler)
+        def traced(record: ConsumerRecord[V, K]) -> object:
+            with self.processing(record):
+                return handler(record)
+
+        may_wrap = _may_wrap(handler) and not inspect.iscoroutinefunction(handler)
+        super().run(traced if may_wrap else handler, producer, **options)
+
+    def processing(self, record: ConsumerRecord) -> AbstractContextManager[Span]:
+        """Returns a context manager in which all spans belong to the record, including those of other libraries.
+
+        An exception marks the span as failed. Inside a loop, it uses the span that the record already has.
+        """
         return _processing(self, record)
 
-    def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
-        """Commits like the plain consumer, in a span."""
-        with _committing(self):
-            super().commit(offsets, timeout_ms)
+    def __iter__(self) -> Iterator[ConsumerRecord[V, K]]:
+        return _Loop(self, super().__iter__())
+
+    def __next__(self) -> ConsumerRecord[V, K]:
+        # There is no span here, because nothing would tell when the work on the record ends.
+        for record in super().__iter__():
+            return record
+        raise StopIteration
 
 
 class AsyncConsumer(PlainAsyncConsumer[V, K]):
     """A `klamm.client.AsyncConsumer` with the same spans."""
 
-    def getmany(
-        self, *partitions: Partition, timeout_ms: float = 0, max_records: int | None = None
-    ) -> Read[Polled[V, K]]:
-        """Polls like the plain consumer, with a span for each topic that has returned records."""
-        return self._trace_many(super().getmany(*partitions, timeout_ms=timeout_ms, max_records=max_records))
+    async def run(
+        self,
+        handler: Callable[[ConsumerRecord[V, K]], object],
+        producer: PlainAsyncProducer | None = None,
+        **options: Any,
+    ) -> None:
+        """Runs a service like the plain consumer, with a span for each call of the handler."""
 
-    async def _trace_many(self, read: Read[Polled[V, K]]) -> Polled[V, K]:
-        began_ns = time_ns()
-        polled = await read
-        _trace_poll(self, polled, began_ns)
-        return polled
+        @wraps(handler)
+        async def traced(record: ConsumerRecord[V, K]) -> None:
+            with self.processing(record):
+                result = handler(record)
+                if inspect.isawaitable(result):
+                    result = await result
+                while inspect.iscoroutine(result):  # as after `return producer.send(...)`
+                    result = await result
 
-    def getone(self, *partitions: Partition) -> Read[ConsumerRecord[V, K]]:
-        """Returns the next record like the plain consumer, with a span."""
-        return self._trace_one(super().getone(*partitions))
+        await super().run(traced if _may_wrap(handler) else handler, producer, **options)
 
-    async def _trace_one(self, read: Read[ConsumerRecord[V, K]]) -> ConsumerRecord[V, K]:
-        began_ns = time_ns()
-        record = await read
-        _trace_poll(self, {TopicPartition(record.topic, record.partition): [record]}, began_ns)
-        return record
-
-    def processing(self, record: ConsumerRecord) -> Any:
+    def processing(self, record: ConsumerRecord) -> AbstractContextManager[Span]:
         """Returns a context manager in which all spans belong to the record, like `Consumer.processing`."""
         return _processing(self, record)
 
-    async def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
-        """Commits like the plain consumer, in a span."""
-        with _committing(self):
-            await super().commit(offsets, timeout_ms)
+    def __aiter__(self) -> _AsyncLoop[V, K]:  # type: ignore[override]  # each loop needs a span of its own
+        return _AsyncLoop(super().__aiter__())
 
 
 class ShareConsumer(PlainShareConsumer[V, K]):
-    """A `klamm.client.ShareConsumer` in which each `with job:` is a span `process <topic>`, linked to the sender."""
+    """A `klamm.client.ShareConsumer` in which each `with job:` is a span `process <topic>`, below its sender."""
 
     def _around_work(self, record: ConsumerRecord) -> Any:
         return _processing(self, record)

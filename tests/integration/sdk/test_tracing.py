@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from typing import Any
+from uuid import uuid4
 
 import pytest
 from harness.waiting import WAIT_MS
-from klamm.client import KafkaError
+from klamm.client import BadRecordError, ConsumerRecord, KafkaConfigurationError, KafkaError
 from klamm.client.tracing import AsyncConsumer, AsyncProducer, Consumer, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from opentelemetry import trace
@@ -55,7 +57,6 @@ def test_a_record_leads_from_its_sender_to_whoever_processes_it(
         with pytest.raises(RuntimeError), consumer.processing(records[0]):
             trace.get_tracer("test").start_span("charge").end()
             raise RuntimeError("no money")
-        consumer.commit()
     (order,) = named(spans, "order")
     sent = named(spans, "send orders")
     assert sent[0].parent is not None and sent[0].parent.span_id == order.context.span_id
@@ -69,15 +70,12 @@ def test_a_record_leads_from_its_sender_to_whoever_processes_it(
         "messaging.kafka.offset": 0,
     }
     assert [name for name, _ in records[0].headers] == ["a", "traceparent"]
-    (polled,) = named(spans, "poll orders")
-    assert [link.context.span_id for link in polled.links] == [each.context.span_id for each in sent[: len(records)]]
     (processed,) = named(spans, "process orders")
     assert [link.context.span_id for link in processed.links] == [sent[0].context.span_id]
     assert not processed.status.is_ok and (processed.attributes or {})["error.type"] == "RuntimeError"
     assert (processed.attributes or {})["messaging.consumer.group.name"] == "billing"
     (charge,) = named(spans, "charge")
     assert charge.parent is not None and charge.parent.span_id == processed.context.span_id
-    assert len(named(spans, "commit")) == 1
 
 
 def test_failures_are_recorded(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
@@ -120,3 +118,113 @@ def test_the_work_on_a_job_is_a_span_that_links_to_its_sender(
     (work,) = named(spans, "process jobs")
     assert [link.context.span_id for link in work.links] == [named(spans, "send jobs")[1].context.span_id]
     assert work.status.description == "no disk"
+
+
+@pytest.fixture
+def topic(cluster: LocalCluster, spans: InMemorySpanExporter, monkeypatch: pytest.MonkeyPatch) -> str:
+    """A new topic with two records, each in a trace of its own. Clients find its cluster without arguments."""
+    monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", cluster.bootstrap_servers)
+    name = uuid4().hex
+    with Producer() as producer:
+        producer.send(name, b"one").get()
+        producer.send(name, b"2").get()
+    return name
+
+
+def assert_results_continue_the_traces(spans: InMemorySpanExporter, topic: str) -> None:
+    sent = named(spans, f"send {topic}")
+    processed = [span for span in named(spans, f"process {topic}") if span.status.is_ok]
+    for parents, children in ((sent, processed), (processed, named(spans, "send results"))):
+        assert len(children) == 2
+        assert {span.parent and span.parent.span_id for span in children} == {span.context.span_id for span in parents}
+
+
+def test_each_attempt_of_run_continues_the_trace(spans: InMemorySpanExporter, topic: str) -> None:
+    failures = [OSError()]
+
+    def handle(record: ConsumerRecord) -> None:
+        if failures:
+            raise failures.pop()
+        producer.send("results", record.value)
+        if record.offset == 1:
+            consumer.wakeup()
+
+    with Producer() as producer, Consumer(topic, group_id=topic, auto_offset_reset="earliest") as consumer:
+        consumer.run(handle, producer, retry_backoff_ms=0)
+    assert [span.status.is_ok for span in named(spans, f"process {topic}")] == [False, True, True]
+    assert_results_continue_the_traces(spans, topic)
+
+
+def test_an_async_run_continues_the_trace(spans: InMemorySpanExporter, topic: str) -> None:
+    producer = AsyncProducer()
+    consumer = AsyncConsumer(topic, group_id=topic, auto_offset_reset="earliest")
+
+    async def handle(record: ConsumerRecord) -> object:
+        if record.offset == 0:
+            return await producer.send("results", record.value)
+        consumer.wakeup()
+        return producer.send("results", record.value)
+
+    async def main() -> None:
+        async with producer, consumer:
+            await consumer.run(handle, producer)
+
+    asyncio.run(main())
+    assert_results_continue_the_traces(spans, topic)
+
+
+def test_run_still_refuses_a_handler_that_would_do_nothing(topic: str) -> None:
+    def generator(_: ConsumerRecord) -> Iterator[None]:
+        yield
+
+    handlers: list[Any] = [generator, asyncio.sleep, None]
+    with Consumer(topic, group_id=topic) as consumer:
+        for handler in handlers:
+            with pytest.raises(KafkaConfigurationError, match="handler"):
+                consumer.run(handler)
+
+
+def test_a_loop_continues_the_trace_until_it_is_left(spans: InMemorySpanExporter, topic: str) -> None:
+    with Producer() as producer, Consumer(topic, auto_offset_reset="earliest") as consumer:
+        for record in consumer:
+            producer.send("results", record.value)
+            if record.offset == 1:
+                break
+        assert trace.get_current_span() is trace.INVALID_SPAN
+    assert_results_continue_the_traces(spans, topic)
+
+
+def test_an_async_loop_continues_the_trace_until_it_is_left(spans: InMemorySpanExporter, topic: str) -> None:
+    async def main() -> None:
+        async with AsyncProducer() as producer, AsyncConsumer(topic, auto_offset_reset="earliest") as consumer:
+            with trace.get_tracer("test").start_as_current_span("main") as outer:
+                async for record in consumer:
+                    await producer.send("results", record.value)
+                    if record.offset == 1:
+                        break
+                assert trace.get_current_span() is outer
+
+    asyncio.run(main())
+    assert_results_continue_the_traces(spans, topic)
+
+
+def test_processing_gives_a_record_no_second_span(spans: InMemorySpanExporter, topic: str) -> None:
+    with Consumer(topic, auto_offset_reset="earliest") as consumer:
+        with consumer.processing(next(consumer)):
+            pass
+        with pytest.raises(LookupError):
+            for record in consumer:
+                with consumer.processing(record):
+                    raise LookupError
+        assert trace.get_current_span() is trace.INVALID_SPAN
+    assert [span.status.is_ok for span in named(spans, f"process {topic}")] == [True, False]
+
+
+def test_an_iterator_can_be_continued_after_a_bad_record(topic: str) -> None:
+    with Consumer(topic, auto_offset_reset="earliest", value_deserializer=int) as consumer:
+        records = iter(consumer)
+        with pytest.raises(BadRecordError):
+            next(records)
+        consumer.seek((topic, 0), 1)
+        assert next(records).value == 2
+        del records  # ends the span
