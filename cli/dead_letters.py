@@ -9,10 +9,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations.dead_letters import DeadLetter, DeadLetters, LostJobError
+from ..client.operations.dead_letters import (
+    DeadLetter,
+    DeadLetters,
+    LostJobError,
+    SentBack,
+    UnverifiedCopyError,
+    targets_text,
+)
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
-from ..client.operations.wording import count_of
 from .completion import complete_queue
 from .terminal.output import (
     BootstrapServers,
@@ -40,6 +46,7 @@ ServiceTopic = Annotated[
 
 _TEXT_LENGTH_MAX: Final = 60
 _LOST_SHOWN_MAX: Final = 10
+_TRUST_ADVICE: Final = "If you trust all writers of the dead-letter topic, --trust-copies sends the copies unchecked."
 
 
 @client_errors()
@@ -82,13 +89,11 @@ def show(
 def send_back(
     queue: Queue,
     limit: Annotated[int | None, typer.Option("--limit", min=1, metavar="N", help="Send only the first N.")] = None,
-    from_source: Annotated[
-        bool, typer.Option("--from-source", help="Read each job from its topic, even if the dead letter has a copy.")
+    trust_copies: Annotated[
+        bool, typer.Option("--trust-copies", help="Send the letters' copies, even if the originals are gone or differ.")
     ] = False,
     again: Annotated[bool, typer.Option("--again", help="Also send those that were sent back before.")] = False,
-    skip_lost: Annotated[
-        bool, typer.Option("--skip-lost", help="Skip dead letters whose jobs cannot be read any more.")
-    ] = False,
+    skip_lost: Annotated[bool, typer.Option("--skip-lost", help="Skip dead letters that cannot be sent back.")] = False,
     execute: Annotated[bool, typer.Option("--execute/--dry-run", help="Send them. Default: only count them.")] = False,
     topic: ServiceTopic = None,
     bootstrap_servers: BootstrapServers = None,
@@ -96,20 +101,30 @@ def send_back(
 ) -> None:
     """Write dead letters to their topics again, as new jobs.
 
+    Each letter is first compared with its original record.
     Every other group that reads these topics gets them again, too. The queue remembers which were sent back.
     """
     servers = reachable_servers(bootstrap_servers)
     with connected_admin(servers) as admin:
         try:
-            jobs, lost, _ = _letters_of(admin, servers, queue, topic).send_back(
-                execute=execute, limit=limit, from_source=from_source, again=again, skip_lost=skip_lost
+            result = _letters_of(admin, servers, queue, topic).send_back(
+                execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost
             )
         except LostJobError as error:
-            fail(f"{error}. To skip it, add --skip-lost")
+            advice = f". {_TRUST_ADVICE}" if isinstance(error, UnverifiedCopyError) else ""
+            fail(f"{_printable(str(error))}. To skip it, add --skip-lost{advice}")
     if as_json:
-        print_json({"group_id": queue, "executed": execute, "jobs": jobs, "lost": lost})
+        print_json(
+            {
+                "group_id": queue,
+                "executed": execute,
+                "jobs": result.jobs,
+                "topics": dict(result.jobs_by_topic),
+                "lost": [str(error) for error in result.lost],
+            }
+        )
     else:
-        _print_result(jobs, lost, execute=execute)
+        _print_result(result, execute=execute)
 
 
 def queue_names(admin: Admin) -> list[str]:
@@ -117,17 +132,21 @@ def queue_names(admin: Admin) -> list[str]:
     return [group.group_id for group in admin.list_share_groups()]
 
 
-def _print_result(sent: int, lost: list[str], *, execute: bool) -> None:
+def _print_result(result: SentBack, *, execute: bool) -> None:
+    lost = [str(error) for error in result.lost]
     if lost:
         heading = "were passed over" if execute else "cannot be sent back, and need --skip-lost"
         more = [f"and {len(lost) - _LOST_SHOWN_MAX} more"] if lost[_LOST_SHOWN_MAX:] else []
         say("\n  ".join((f"These {heading}:", *map(_printable, lost[:_LOST_SHOWN_MAX]), *more)))
-    if not sent:
+    if result.has_unverified_copies and not execute:
+        say(_TRUST_ADVICE)
+    targets = targets_text(result.jobs_by_topic)
+    if not result.jobs:
         say("There is nothing to send back.")
     elif execute:
-        say(f"Sent back {count_of(sent, 'job')}. Other groups that read the same topics get them again, too.")
+        say(f"Sent back {targets}. Other groups that read the same topics get them again, too.")
     else:
-        say(f"{count_of(sent, 'job')} can be sent back. Other groups that read the same topics would get them, too.")
+        say(f"This would send back {targets}. Other groups that read the same topics would get them, too.")
         say("Nothing was changed. To send them, add --execute.")
 
 

@@ -2,15 +2,18 @@
 
 A dead letter stays in its topic when it is sent back. The progress is stored as the committed offsets of a
 consumer group, in one transaction with the records. So neither a second run nor two at once send a letter twice.
+
+A service writes its own letters and commits its own offsets, so it can forge both. A job is written with the rights of
+the operator, and its letter is therefore compared with the original record first.
 """
 
 from __future__ import annotations
 
 import itertools
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
@@ -21,7 +24,7 @@ from ...proto.identifiers import TopicPartition
 from ..queue_settings import DEAD_LETTER_TOPIC
 from ..structs import ConsumerRecord
 from .queues import queue_settings
-from .reading import partitions_of, read_records
+from .reading import RecordLookup, partitions_of, read_records
 from .trim import check_trimmable
 from .wording import count_of
 
@@ -32,7 +35,14 @@ if TYPE_CHECKING:
 
 _LETTERS_A_TRANSACTION: Final = 100
 _EXAMPLES_MAX: Final = 20
-_CONSUMER: Final[Mapping[str, Any]] = {"auto_offset_reset": "earliest", "default_api_timeout_ms": 15_000}
+_CONSUMER: Final[Mapping[str, Any]] = {
+    "auto_offset_reset": "earliest",
+    "default_api_timeout_ms": 15_000,
+    # A service writes a letter again if its transaction is aborted, and an aborted job must not come back committed.
+    "isolation_level": "read_committed",
+    # After a seek to an original, the next fetch must not wait behind one at the end of a partition.
+    "fetch_max_wait_ms": 10,
+}
 
 
 class Origin(NamedTuple):
@@ -58,15 +68,19 @@ class DeadLetter(NamedTuple):
 
     @property
     def has_copy(self) -> bool:
-        return self.record.key is not None or self.record.value is not None
+        return _contents(self.record) != (None, None, [])
 
 
 class LostJobError(KafkaError):
     """A dead letter cannot be sent back."""
 
 
-Originals = Callable[[Origin], ConsumerRecord | None]
-"""Returns the record that a dead letter stands for, or None if its topic no longer has it."""
+class UnverifiedCopyError(LostJobError):
+    """A dead letter has a copy of its job, but the original is missing or differs."""
+
+
+Originals = Callable[[TopicPartition, int], ConsumerRecord | None]
+"""Returns the committed record at an offset, or None if there is none."""
 
 
 @dataclass
@@ -77,7 +91,6 @@ class Selection:
     offsets: dict[int, range] = field(default_factory=dict)  # by partition of the dead-letter topic
     count: int = 0
     examples: list[ConsumerRecord] = field(default_factory=list)  # the first few
-    job_topics: set[str] = field(default_factory=set)
 
     def add(self, letter: DeadLetter) -> None:
         """Adds a dead letter to the selection. Call this in the order of each partition's offsets."""
@@ -85,7 +98,6 @@ class Selection:
         earlier = self.offsets.get(record.partition)
         self.offsets[record.partition] = range(earlier.start if earlier else record.offset, record.offset + 1)
         self.count += 1
-        self.job_topics.add(letter.origin.topic)
         if len(self.examples) < _EXAMPLES_MAX:
             self.examples.append(record)
 
@@ -93,9 +105,18 @@ class Selection:
 class SentBack(NamedTuple):
     """The result of `DeadLetters.send_back`."""
 
-    jobs: int
-    lost: list[str]  # why the other letters were skipped
+    jobs_by_topic: Mapping[str, int]
+    lost: list[LostJobError]  # why the other letters were skipped
     letters: Selection
+
+    @property
+    def jobs(self) -> int:
+        return sum(self.jobs_by_topic.values())
+
+    @property
+    def has_unverified_copies(self) -> bool:
+        """True if `trust_copies` would send more jobs."""
+        return any(isinstance(error, UnverifiedCopyError) for error in self.lost)
 
 
 class DeadLetters:
@@ -149,8 +170,7 @@ class DeadLetters:
                 is_sent_back = record.offset < sent_until.get(TopicPartition(self.topic, record.partition), 0)
                 on_letter(DeadLetter(record, origin, is_sent_back))
 
-        # A service writes its letters in transactions, and writes them again if one is aborted.
-        with self._consumer("read_committed") as consumer:
+        with self._consumer() as consumer:
             partitions = partitions_of(consumer, [self.topic], ())
             firsts = consumer.beginning_offsets(partitions)
             ends = consumer.end_offsets(partitions)
@@ -168,11 +188,14 @@ class DeadLetters:
         execute: bool,
         only: Selection | None = None,
         limit: int | None = None,
-        from_source: bool = False,
+        trust_copies: bool = False,
         again: bool = False,
         skip_lost: bool = False,
     ) -> SentBack:
-        """Writes the jobs to their topics again, or without `execute` only counts them. See `Sender.send_all`."""
+        """Writes the jobs to their topics again, or without `execute` only counts them.
+
+        `job_of` explains `trust_copies`, and `Sender.send_all` explains `limit` and `skip_lost`.
+        """
         from ..arguments import FOR_ANY_RECORD
         from ..producer import Producer
 
@@ -188,10 +211,10 @@ class DeadLetters:
 
         def job(letter: DeadLetter) -> ConsumerRecord:
             chosen.add(letter)
-            return job_of(letter, partitions, partial(read_original, sources), from_source=from_source)
+            return job_of(letter, partitions, originals.record_at, trust_copies=trust_copies)
 
         with ExitStack() as stack:
-            sources = stack.enter_context(self._consumer("read_uncommitted"))
+            originals = RecordLookup(stack.enter_context(self._consumer()), self._on_poll)
             producer = None
             if execute:
                 arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
@@ -202,7 +225,7 @@ class DeadLetters:
                 lost = sender.send_all(read, job, limit=limit, skip_lost=skip_lost or not execute)
             except KafkaError as error:
                 if execute:
-                    error.args = (f"stopped after {count_of(sender.sent, 'job')}: {error}",)
+                    error.args = (f"stopped after sending {targets_text(sender.sent)}: {error}",)
                 raise
         return SentBack(sender.sent, lost, chosen)
 
@@ -249,10 +272,10 @@ class DeadLetters:
             return set(self._admin.list_consumer_group_offsets(self._queue))
         return set(self._admin.list_share_group_offsets(self._queue))
 
-    def _consumer(self, isolation_level: str) -> Consumer:
+    def _consumer(self) -> Consumer:
         from ..consumer import Consumer
 
-        return Consumer(**{**self._settings, **_CONSUMER, "isolation_level": isolation_level})
+        return Consumer(**{**self._settings, **_CONSUMER})
 
 
 def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | None:
@@ -272,42 +295,46 @@ def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | N
     return origin if 0 <= partition < 2**31 and 0 <= offset < 2**63 else None
 
 
-def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:
-    """Reads the record that a dead letter stands for, or returns None. It changes the consumer's assignment."""
-    if origin.partition not in (consumer.partitions_for_topic(origin.topic) or ()):
-        return None
-    partition = TopicPartition(origin.topic, origin.partition)
-    first = consumer.beginning_offsets([partition])[partition]
-    end = consumer.end_offsets([partition])[partition]
-    if not first <= origin.offset < end:
-        return None
-    consumer.assign([partition])
-    consumer.resume(partition)
-    consumer.seek(partition, origin.offset)
-    records: list[ConsumerRecord] = []
-    read_records(consumer, {partition: origin.offset + 1}, records.append, count_max=1)
-    return records[0] if records else None
+def targets_text(jobs_by_topic: Mapping[str, int]) -> str:
+    """Returns a text such as "2 jobs to mails, 1 job to orders"."""
+    targets = [f"{count_of(count, 'job')} to {topic}" for topic, count in sorted(jobs_by_topic.items())]
+    return ", ".join(targets) or "no jobs"
 
 
 def job_of(
-    letter: DeadLetter, partitions: Collection[TopicPartition], originals: Originals, *, from_source: bool
+    letter: DeadLetter, partitions: Collection[TopicPartition], originals: Originals, *, trust_copies: bool
 ) -> ConsumerRecord:
     """Returns the record whose key, value and headers must be written again.
 
     :param partitions: those that the group reads. A forged dead letter must not get records into other topics
-    :raises LostJobError: there is none
+    :param trust_copies: if the letter has a copy, return it without reading the original
+    :raises UnverifiedCopyError: the letter has a copy, but the original is missing or differs
+    :raises LostJobError: the group does not read the partition, or there is neither a copy nor an original
     """
     origin = letter.origin
-    record = letter.record
-    if TopicPartition(origin.topic, origin.partition) not in partitions:
-        raise LostJobError(f"{origin}: the queue does not read this partition")
-    if letter.has_copy and not from_source:
-        return record._replace(headers=[header for header in record.headers if not header[0].startswith(names.PREFIX)])
-    original = originals(origin)
+    partition = TopicPartition(origin.topic, origin.partition)
+    if partition not in partitions:
+        raise LostJobError(f"{origin}: the group does not read this partition")
+    if letter.has_copy and trust_copies:
+        return letter.record._replace(headers=_own_headers(letter.record))
+    original = originals(partition, origin.offset)
     if original is None:
-        lacks = "the dead letter has no copy, and " if not letter.has_copy else ""
-        raise LostJobError(f"{origin}: {lacks}the topic no longer has this record")
+        missing = "the original was deleted or is not committed"
+        if letter.has_copy:
+            raise UnverifiedCopyError(f"{origin}: the dead letter cannot be checked, because {missing}")
+        raise LostJobError(f"{origin}: the dead letter has no copy, and {missing}")
+    if letter.has_copy and _contents(letter.record) != _contents(original):
+        raise UnverifiedCopyError(f"{origin}: the dead letter differs from this record, and may be forged")
     return original
+
+
+def _contents(record: ConsumerRecord) -> tuple[object, ...]:
+    """Returns the parts of a record that a dead letter copies."""
+    return record.key, record.value, _own_headers(record)
+
+
+def _own_headers(record: ConsumerRecord) -> list[tuple[str, bytes | None]]:
+    return [(name, value) for name, value in record.headers if not name.startswith(names.PREFIX)]
 
 
 class Sender:
@@ -322,8 +349,8 @@ class Sender:
         self._progress_group = PROGRESS_PREFIX + group_id
         self._sent_until = dict(sent_until)
         self._waiting: list[tuple[DeadLetter, ConsumerRecord | None]] = []
-        self.sent = 0
-        """The number of jobs whose transactions are committed."""
+        self.sent = Counter[str]()
+        """The number of jobs whose transactions are committed, by topic."""
 
     def send_all(
         self,
@@ -332,13 +359,13 @@ class Sender:
         *,
         limit: int | None,
         skip_lost: bool,
-    ) -> list[str]:
+    ) -> list[LostJobError]:
         """Sends the first `limit` letters that `read` passes on. Returns why some were skipped.
 
         :raises LostJobError: without `skip_lost`; the letters before this one are sent
         :raises KafkaError: a transaction has failed, so none of its letters counts as sent back
         """
-        lost: list[str] = []
+        lost: list[LostJobError] = []
         numbers = itertools.count()
 
         def add(letter: DeadLetter) -> None:
@@ -350,7 +377,7 @@ class Sender:
                 if not skip_lost:
                     self._flush()
                     raise
-                lost.append(str(error))
+                lost.append(error.with_traceback(None))  # its frames would keep the records in memory
                 self._waiting.append((letter, None))
             if len(self._waiting) >= _LETTERS_A_TRANSACTION:
                 self._flush()
@@ -369,4 +396,4 @@ class Sender:
                     place = TopicPartition(record.topic, record.partition)
                     self._sent_until[place] = max(record.offset + 1, self._sent_until.get(place, 0))
                 self._producer.send_offsets_to_transaction(self._sent_until, self._progress_group)
-        self.sent += sum(job is not None for _, job in waiting)
+        self.sent.update(letter.origin.topic for letter, job in waiting if job is not None)

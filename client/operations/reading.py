@@ -28,6 +28,7 @@ _POLL_MS: Final = 500
 POLL_TO_END_MS: Final = 50
 """Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
 _POLL_RECORDS_MAX: Final = 5000
+_LOOKUP_RECORDS_MAX: Final = 500
 
 
 class RangeConsumer(Protocol):
@@ -62,6 +63,43 @@ class RangeConsumer(Protocol):
     def paused(self) -> set[TopicPartition]: ...
 
     def poll(self, timeout_ms: float, max_records: int) -> Mapping[TopicPartition, Sequence[ConsumerRecord]]: ...
+
+
+class RecordLookup:
+    """Reads single records by their offsets. It keeps each partition's last poll, so nearby records need no request."""
+
+    def __init__(self, consumer: RangeConsumer, on_poll_end: Callable[[], object]) -> None:
+        """Takes over the consumer's assignment. `on_poll_end` can raise to stop a read."""
+        self._consumer = consumer
+        self._on_poll_end = on_poll_end
+        self._bounds: dict[TopicPartition, range] = {}
+        self._polled: dict[TopicPartition, dict[int, ConsumerRecord]] = {}
+
+    def record_at(self, partition: TopicPartition, offset: int) -> ConsumerRecord | None:
+        """Returns the record, or None if there is none or it was written after the first look-up in its partition."""
+        if partition not in self._bounds:
+            self._bounds[partition] = self._read_bounds(partition)
+        if offset not in self._bounds[partition]:
+            return None
+        if offset not in self._polled.get(partition, ()):
+            self._polled[partition] = {record.offset: record for record in self._poll_from(partition, offset)}
+        return self._polled[partition].get(offset)
+
+    def _read_bounds(self, partition: TopicPartition) -> range:
+        if partition.partition not in (self._consumer.partitions_for_topic(partition.topic) or ()):
+            return range(0)
+        first = self._consumer.beginning_offsets([partition])[partition]
+        end = self._consumer.end_offsets([partition])[partition]
+        return range(first, end)
+
+    def _poll_from(self, partition: TopicPartition, offset: int) -> Sequence[ConsumerRecord]:
+        self._consumer.assign([partition])
+        self._consumer.seek(partition, offset)
+        while True:
+            polled = self._consumer.poll(timeout_ms=POLL_TO_END_MS, max_records=_LOOKUP_RECORDS_MAX)
+            self._on_poll_end()
+            if polled or self._consumer.position(partition) != offset:
+                return polled.get(partition, ())
 
 
 def topic_pattern(expressions: Sequence[str]) -> re.Pattern[str]:

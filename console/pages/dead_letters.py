@@ -1,10 +1,14 @@
-"""Retries or discards dead letters. A preview selects them, and its form names exactly those."""
+"""Lists, retries and discards dead letters. A preview selects them, and its form names exactly those.
+
+For a service, the address has its group in place of a queue, and `?topic=` names its dead-letter topic.
+"""
 
 from __future__ import annotations
 
 import threading
 import time
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 from uuid import UUID
 from weakref import WeakValueDictionary
@@ -17,23 +21,58 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import Admin
-from ...client.operations.dead_letters import DeadLetters, Selection, SentBack, origin_of
+from ...client.operations.dead_letters import DeadLetters, Selection, SentBack, origin_of, targets_text
 from ...client.operations.wording import count_of
+from ...proto.dead_letter_headers import GROUP, PROGRESS_PREFIX
 from ...proto.errors import KafkaError, KafkaTimeoutError
-from ..site import REFUSALS, admit_reader, change, render, text_of, visit_of
+from ..records.contents import ShownRecord
+from ..search import Query, Scanned, search
+from ..site import REFUSALS, admit_reader, change, if_allowed, render, text_of, visit_of
+from .messages import unreadable_partitions
 
 Result = TypeVar("Result")
 
+LETTERS_MAX: Final = 20
 SECONDS_MAX: Final = 60
 """A thread cannot be cancelled, so its work ends after this time, even if the visitor has left long before."""
 _RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
 """By queue. Without it, a double click aborts a transaction, and read_uncommitted consumers get its jobs twice."""
 
 
+@dataclass
+class NewestLetters:
+    """The dead letters on the page of a queue or a group."""
+
+    topic: str
+    records: list[ShownRecord] = field(default_factory=list)  # the newest first
+    sent_until: dict[int, int] = field(default_factory=dict)  # by partition
+    leaves_out_older: bool = False
+    error: str = ""  # why the topic cannot be read
+
+
+async def newest_letters(request: Request, group_id: str, topic: str) -> NewestLetters:
+    """Searches the end of a topic for the dead letters of a group."""
+    admit_reader(request)
+    visit = visit_of(request)
+    workspace = visit.workspace
+    scanned = Scanned()
+    try:
+        without = await unreadable_partitions(request, topic)
+        query = Query(topic, without=without, limit=LETTERS_MAX, header=(GROUP, group_id))
+        records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
+    except KafkaError as error:
+        return NewestLetters(topic, error=str(error))
+    sent = await if_allowed(visit.admin().list_consumer_group_offsets(PROGRESS_PREFIX + group_id)) if records else None
+    sent_until = {name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic}
+    return NewestLetters(topic, records[::-1], sent_until, scanned.leaves_out_older)
+
+
 async def _with_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
     """Runs blocking work with clients that have the visitor's rights."""
     admit_reader(request)
     settings = visit_of(request).workspace.settings
+    queue = request.path_params["queue"]
+    service_topic = request.query_params.get("topic")
     until_s = time.monotonic() + SECONDS_MAX
 
     def check_time() -> None:
@@ -42,7 +81,7 @@ async def _with_letters(request: Request, work: Callable[[DeadLetters], Result])
 
     def run() -> Result:
         with Admin(**settings) as admin:
-            return work(DeadLetters(admin, settings, request.path_params["queue"], check_time))
+            return work(DeadLetters(admin, settings, queue, check_time, service_topic=service_topic))
 
     return await run_in_threadpool(run)
 
@@ -55,18 +94,20 @@ async def preview(request: Request) -> Response:
     if asked and not (asked.isdecimal() and len(asked) < 10):
         raise HTTPException(400, "The number of dead letters must be a whole number.")
     limit = int(asked) if asked else None
+    trust_copies = "trust_copies" in request.query_params
 
     def plan(letters: DeadLetters) -> tuple[str, SentBack]:
         if action == "retry":
-            return letters.topic, letters.send_back(execute=False, limit=limit)
-        return letters.topic, SentBack(0, [], letters.plan_discard(limit))
+            return letters.topic, letters.send_back(execute=False, limit=limit, trust_copies=trust_copies)
+        return letters.topic, SentBack({}, [], letters.plan_discard(limit))
 
     try:
-        topic, (jobs, lost, chosen) = await _with_letters(request, plan)
+        topic, planned = await _with_letters(request, plan)
     except REFUSALS:
         raise
     except KafkaError as error:
         raise HTTPException(409, f"Nothing was changed: {error}") from None
+    chosen = planned.letters
     return render(
         request,
         "dead_letters.html",
@@ -74,8 +115,10 @@ async def preview(request: Request) -> Response:
         action=action,
         limit=asked,
         topic=topic,
-        jobs=jobs,
-        lost=lost,
+        is_service=bool(request.query_params.get("topic")),
+        trust_copies=trust_copies,
+        planned=planned,
+        targets=targets_text(planned.jobs_by_topic),
         chosen=chosen,
         offsets=" ".join(f"{number}:{span.start}:{span.stop}" for number, span in chosen.offsets.items()),
         letters=await visit_of(request).workspace.contents.show(topic, chosen.examples),
@@ -91,18 +134,20 @@ def _confirmed(form: FormData) -> Selection:
 async def _retry(request: Request, form: FormData) -> str:
     only = _confirmed(form)
     skip_lost = "skip_lost" in form
+    trust_copies = "trust_copies" in form
     lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
 
     def send_back(letters: DeadLetters) -> SentBack:
         with lock:
-            return letters.send_back(execute=True, only=only, skip_lost=skip_lost)
+            return letters.send_back(execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies)
 
     done = await _with_letters(request, send_back)
     if not done.jobs and not done.lost:
         return "These dead letters have been retried or discarded already."
     skipped = f" Skipped {count_of(len(done.lost), 'dead letter')}." if done.lost else ""
     markers = " The markers that end their transaction also count as waiting, but no worker gets them."
-    return f"Sent {count_of(done.jobs, 'job')} back to the queue.{skipped}{markers if done.jobs else ''}"
+    mentions_markers = done.jobs and not request.query_params.get("topic")
+    return f"Sent back {targets_text(done.jobs_by_topic)}.{skipped}{markers if mentions_markers else ''}"
 
 
 async def _discard(request: Request, form: FormData) -> str:

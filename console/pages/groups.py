@@ -1,4 +1,4 @@
-"""Consumer groups: their lag and members, and how to set their offsets."""
+"""Consumer groups: their lag, members and dead letters, and how to set their offsets."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from ...client import TopicPartition
+from ...client.operations.dead_letters import origin_of
 from ...client.operations.lag import PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...client.structs import EARLIEST, LATEST
 from ...proto.errors import GroupIdNotFoundError
 from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
+from .dead_letters import newest_letters
 
 
 async def listing(request: Request) -> Response:
@@ -87,12 +89,16 @@ async def group_page(request: Request) -> Response:
         raise HTTPException(404, f"There is no group {group_id}.")
     led = [partition for partition in committed if partition not in without_leader]
     offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
-    metadata = [partition for topic in await admin.describe_topics() for partition in topic.partitions]
+    topics = await admin.describe_topics()
+    metadata = [partition for topic in topics for partition in topic.partitions]
     lags = partition_lags(committed, offsets, metadata=metadata)
     new = {} if reset is None else new_offsets(reset, only, lags, offsets)
     if reset is not None and not new:
         error = f"There is no {only or 'partition'} with an offset of this group and a leader."
     changed = {partition: offset for partition, offset in new.items() if offset != committed[partition].offset}
+    # The cluster does not know a service's dead-letter topic, so the default is the name that the guide advises.
+    usual_topics = {f"{partition.topic}.dead" for partition in committed} & {topic.name for topic in topics}
+    letter_topic = request.query_params.get("dead_letters", "").strip() or min(usual_topics, default="")
     return render(
         request,
         "group.html",
@@ -105,6 +111,8 @@ async def group_page(request: Request) -> Response:
         error=error,
         changed=changed,
         changes=[f"{topic}:{number}:{offset}" for (topic, number), offset in changed.items()],
+        letters=await newest_letters(request, group_id, letter_topic) if letter_topic else None,
+        origin_of=origin_of,
     )
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -17,16 +16,10 @@ from ...client.operations.dead_letters import origin_of
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...client.operations.units import shown_value
 from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
-from ...proto import dead_letter_headers
-from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
-from ..records.contents import ShownRecord
-from ..search import Query, Scanned, search
-from ..site import OFFSETS_MS_MAX, admit_reader, change, failing_fast, if_allowed, render, rows_of, text_of, visit_of
-from .messages import unreadable_partitions
-
-LETTERS_MAX: Final = 20
+from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, render, rows_of, text_of, visit_of
+from .dead_letters import newest_letters
 
 
 async def listing(request: Request) -> Response:
@@ -66,14 +59,6 @@ async def queue_page(request: Request) -> Response:
     topic = None if settings is None else settings.get(DEAD_LETTER_TOPIC) or ""
     own = {entry.name for entry in (described or {}).get(resource, ()) if entry.source == "GROUP"}
     new_defaults = {name: shown_value(name, value) for name, value in DEFAULTS.items() if name not in own}
-    letters: list[ShownRecord] = []
-    scanned = Scanned()
-    error = ""
-    try:
-        letters = await _dead_letters(request, group_id, topic, scanned) if topic else []
-    except KafkaError as refused:
-        error = str(refused)
-    sent = await if_allowed(admin.list_consumer_group_offsets(PROGRESS_PREFIX + group_id)) if letters else None
     return render(
         request,
         "queue.html",
@@ -83,27 +68,12 @@ async def queue_page(request: Request) -> Response:
         scheduled=await admin.count_scheduled({partition.topic for partition in offsets}),
         topic=topic,
         usual_topic=dead_letter_topic_of(group_id),
-        letters=letters,
-        sent_until={name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic},
-        scanned=scanned,
-        error=error,
+        letters=await newest_letters(request, group_id, topic) if topic else None,
         origin_of=origin_of,
         new_defaults=new_defaults,
         attempts=attempts_text,
         retention_warnings=retention_warnings,
     )
-
-
-async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Scanned) -> list[ShownRecord]:
-    """Returns dead letters, the newest first.
-
-    :raises KafkaError: the topic is missing, or the visitor may not read it
-    """
-    admit_reader(request)
-    workspace = visit_of(request).workspace
-    without = await unreadable_partitions(request, topic)
-    query = Query(topic, without=without, limit=LETTERS_MAX, header=(dead_letter_headers.GROUP, group_id))
-    return [record async for record in search(workspace.settings, query, scanned, workspace.contents)][::-1]
 
 
 async def _create(request: Request, form: FormData) -> str:

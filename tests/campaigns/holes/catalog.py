@@ -215,6 +215,13 @@ OF_KLAMM: Final = (
     Hole("53-open-transaction", "broker/tiering/rounds.py", "bool(self._error or self._held_back)", "False"),
     Hole("54-download-quota", "broker/bucket/downloads.py", "if requester.user:", "if False:"),
     Hole("55-other-queue", "tasks/dramatiq.py", "queues <= {message.queue_name}", "True"),
+    Hole(
+        "56-forged-letter",
+        "client/operations/dead_letters.py",
+        "_contents(letter.record) != _contents(original)",
+        "False",
+    ),
+    Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

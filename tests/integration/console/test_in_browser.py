@@ -30,6 +30,7 @@ from klamm.client.admin.security import ClientQuota
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
+from klamm.proto.dead_letter_headers import letter_headers
 from klamm.testing import Kit
 from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
@@ -535,6 +536,40 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
         admin.delete_topics(["mails", "dlq.mails"])
 
 
+def test_a_services_letter_without_its_original_is_retried_only_by_choice(page: Page, cluster: StandingCluster) -> None:
+    settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
+    with Admin(**settings) as admin, Producer(**settings) as producer:
+        admin.create_topics([NewTopic("parcels", 1), NewTopic("failed-parcels", 1)])
+        admin.alter_consumer_group_offsets("shipping", {TopicPartition("parcels", 0): 0})
+        headers = letter_headers(
+            [], topic="parcels", partition=0, offset=9, group_id="shipping", delivery_count=1, reason="no address"
+        )
+        for value in (b"lamp", b"desk"):
+            producer.send("failed-parcels", value, headers=headers).get()
+        page.get_by_role("link", name="Groups").click()
+        page.get_by_role("link", name="shipping").click()
+        page.get_by_label("Dead letters in").fill("failed-parcels")
+        page.get_by_role("button", name="Find").click()
+
+        page.get_by_role("link", name="Retry").click()
+        page.get_by_role("button", name="Send the copies unchecked").click()
+        expect(page.get_by_text("2 jobs to parcels")).to_be_visible()
+        page.get_by_label("Only the first").fill("1")
+        page.get_by_role("button", name="Select").click()
+        page.get_by_role("button", name="Retry 1 dead letter").click()
+        expect(page.locator("#notice")).to_contain_text("1 job to parcels")
+        expect(page.locator(".record", has_text="retried")).to_contain_text("lamp")
+        check_width(page, "service")
+
+        page.get_by_role("link", name="Retry").click()
+        check_width(page, "unverified-letter")
+        page.locator("input[name=skip_lost]:invalid").click()
+        page.get_by_role("button", name="Retry 1 dead letter").click()
+        expect(page.locator("#notice")).to_contain_text("no jobs. Skipped 1")
+        admin.delete_consumer_groups(["shipping", "klamm-sent-back.shipping"])
+        admin.delete_topics(["parcels", "failed-parcels"])
+
+
 def test_dead_letters_are_retried_and_discarded_as_confirmed(page: Page, cluster: StandingCluster) -> None:
     settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
     page.get_by_role("link", name="Queues").click()
@@ -555,7 +590,7 @@ def test_dead_letters_are_retried_and_discarded_as_confirmed(page: Page, cluster
     page.get_by_label("Only the first").fill("1")
     page.get_by_role("button", name="Select").click()
     page.get_by_role("button", name="Retry 1 dead letter").click()
-    expect(page.locator("#notice")).to_contain_text("Sent 1 job back")
+    expect(page.locator("#notice")).to_contain_text("Sent back 1 job to invites")
     expect(page.locator(".record", has_text="retried")).to_contain_text("<b>first</b>")
     with ShareConsumer("invites", group_id="invites", **settings) as jobs:
         job = next(jobs)
@@ -686,7 +721,7 @@ def press_every_button(page: Page, *, is_allowed: bool) -> None:
     confirm(open_dialog(page, "Add a dead-letter topic…"), "Add the topic", "now go to dlq.reports")
     open_queue("mails")
     page.get_by_role("link", name="Retry").click()
-    confirm(page, "Retry 1 dead letter", "Sent 1 job back")
+    confirm(page, "Retry 1 dead letter", "Sent back 1 job")
     if not is_allowed:
         page.get_by_role("link", name="Discard").click()
         confirm(page, "Discard 1 dead letter", "")

@@ -111,11 +111,11 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
         assert "1 dead letter\n" in command(klamm, "klamm queues describe") and 'bad">1</td></tr>' in pages[0]
         letters, counted, sent = commands(klamm, sample("queues-send-back"))
         assert json.loads(command(klamm, "klamm queues list --json"))[0]["dead_letters"] == 0
-        assert r"no \x1b[2J<b>mailbox" in letters and "Nothing was changed" in counted and "Sent back 1 job." in sent
+        assert r"no \x1b[2J<b>mailbox" in letters and "Nothing was changed" in counted and "1 job to mails" in sent
         assert "nothing to send back" in command(klamm, "klamm queues send-back mailers --execute")
         [letter] = json.loads(command(klamm, "klamm queues dead-letters mailers --all --json"))
         assert (letter["offset"], letter["is_sent_back"]) == (1, True)
-        command(klamm, "klamm queues send-back mailers --execute --again --from-source")
+        command(klamm, "klamm queues send-back mailers --execute --again --trust-copies")
         for job in take(consumer, 2):
             assert (job.value, job.headers, job.delivery_count) == (bad.value, [("trace", b"t")], 1)
             job.accept()

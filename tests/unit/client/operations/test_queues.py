@@ -11,7 +11,15 @@ import pytest
 from klamm.client import ConsumerRecord, Producer, TopicPartition
 from klamm.client.admin.share_structs import ShareOffsets, ShareRange, ShareRecordState, ShareSnapshot
 from klamm.client.operations.archive.share_groups import cut_off
-from klamm.client.operations.dead_letters import DeadLetter, LostJobError, Origin, Sender, job_of, origin_of
+from klamm.client.operations.dead_letters import (
+    DeadLetter,
+    LostJobError,
+    Origin,
+    Sender,
+    UnverifiedCopyError,
+    job_of,
+    origin_of,
+)
 from klamm.client.operations.queues import Backlog, attempts_text, backlog_of
 from klamm.console.records.masks import Mask, mask_of_record
 
@@ -25,6 +33,8 @@ def headers(offset: object = 7, topic: str = "mails") -> list[tuple[str, bytes |
 
 def letter(offset: int, value: bytes | None = b"job", topic: str = "mails") -> DeadLetter:
     record = ConsumerRecord("dlq.g", 0, 0, offset, 1, 0, None, value, headers(offset, topic), None, -1, -1, -1)
+    if value is None:
+        record = record._replace(headers=record.headers[1:])
     return DeadLetter(record, cast(Origin, origin_of(record.headers)))
 
 
@@ -44,13 +54,13 @@ class FakeProducer:
         self.done.append((group, *offsets.values()))
 
 
-def send(producer: FakeProducer, letters: list[DeadLetter], until: int = 0, **options: Any) -> list[str]:
+def send(producer: FakeProducer, letters: list[DeadLetter], until: int = 0, **options: Any) -> list[LostJobError]:
     def read(on_letter: Any) -> None:
         for each in letters:
             on_letter(each)
 
     sender = Sender(cast(Producer, producer), "g", {TopicPartition("dlq.g", 0): until})
-    job = partial(job_of, partitions=[TopicPartition("mails", 0)], originals=lambda _: None, from_source=False)
+    job = partial(job_of, partitions=[TopicPartition("mails", 0)], originals=lambda *_: None, trust_copies=True)
     return sender.send_all(read, job, **{"limit": None, "skip_lost": False, **options})
 
 
@@ -59,16 +69,43 @@ def test_the_headers_name_the_job() -> None:
     assert [origin_of(each) for each in ([], headers("x"), headers(2**63))] == [None] * 3
 
 
-def test_a_job_is_the_copy_with_its_own_headers_or_else_the_original() -> None:
-    original = letter(1, b"original").record
-    find = partial(job_of, partitions=[TopicPartition("mails", 0)], originals=lambda _: original)
-    assert find(letter(1), from_source=False)[7:9] == (b"job", [("trace", b"t")])
-    assert find(letter(1), from_source=True) is find(letter(1, None), from_source=False) is original
+ORIGINAL = letter(1).record._replace(topic="mails", headers=[("trace", b"t")])
+
+
+def find(dead: DeadLetter, original: ConsumerRecord | None, *, trust_copies: bool = False) -> ConsumerRecord:
+    return job_of(dead, [TopicPartition("mails", 0)], lambda *_: original, trust_copies=trust_copies)
+
+
+def test_the_original_is_sent_if_the_letter_equals_it_or_has_no_copy() -> None:
+    assert find(letter(1), ORIGINAL) is ORIGINAL
+    assert find(letter(1, None), ORIGINAL) is ORIGINAL
+    assert find(letter(1, None), ORIGINAL, trust_copies=True) is ORIGINAL
+    earlier_letter = letter(5, topic="orders").record
+    assert find(letter(1), earlier_letter) is earlier_letter
+
+
+@pytest.mark.hole("56-forged-letter")
+@pytest.mark.parametrize("change", [{"value": b"other"}, {"value": None}, {"key": b""}, {"headers": []}, None])
+def test_a_copy_needs_trust_if_its_original_differs_or_is_gone(change: dict[str, Any] | None) -> None:
+    original = None if change is None else ORIGINAL._replace(**change)
+    with pytest.raises(UnverifiedCopyError):
+        find(letter(1), original)
+    job = find(letter(1), original, trust_copies=True)
+    assert (job.key, job.value, job.headers) == (None, b"job", [("trace", b"t")])
+
+
+def test_a_copy_that_has_only_headers_is_compared_too() -> None:
+    dead = letter(1)._replace(record=letter(1).record._replace(value=None))
+    with pytest.raises(UnverifiedCopyError):
+        find(dead, ORIGINAL)
+
+
+def test_even_a_trusted_copy_goes_only_to_a_partition_that_the_group_reads() -> None:
     with pytest.raises(LostJobError, match="does not read this partition"):
-        find(letter(1, topic="payments"), from_source=False)
+        find(letter(1, topic="payments"), ORIGINAL, trust_copies=True)
     elsewhere = letter(1)._replace(origin=letter(1).origin._replace(partition=7))
     with pytest.raises(LostJobError, match="mails-7"):  # the producer's error could not be passed over
-        find(elsewhere, from_source=False)
+        find(elsewhere, ORIGINAL, trust_copies=True)
 
 
 def test_sending_stops_at_a_lost_job_and_keeps_what_it_has_done() -> None:

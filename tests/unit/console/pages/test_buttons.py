@@ -99,7 +99,7 @@ def test_a_double_click_does_not_interrupt_a_retry(monkeypatch: pytest.MonkeyPat
         return (await asyncio.gather(*(client.post("/dead-letters/retry/mails", data=form) for _ in range(2))))[0]
 
     monkeypatch.setattr(dead_letters, "Admin", MagicMock())
-    monkeypatch.setattr(dead_letters, "DeadLetters", lambda *_: SimpleNamespace(send_back=send_back))
+    monkeypatch.setattr(dead_letters, "DeadLetters", lambda *_, **__: SimpleNamespace(send_back=send_back))
     ask(click_twice)
     assert overlaps == [False, False]
 
