@@ -58,7 +58,7 @@ def cluster(job: Job) -> None:
 @job_in("areas")
 def sdk(job: Job) -> None:
     """The SDK, services, the examples and plain gRPC."""
-    job.install("ip", "npm")
+    job.install("ip", "npm", POSTGRESQL)
     job.tests()
 
 

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import runpy
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
-from harness.fake_controllers import until
 from harness.free_ports import free_range
+from harness.postgres import USER, NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
 from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
-from klamm.testing import Kit
+from klamm.client import Producer
+from klamm.testing import Kit, Program
 
 
 def example(name: str) -> list[str]:
@@ -131,39 +131,95 @@ def test_dramatiq_runs_a_message_now_one_later_and_one_again(klamm: Kit) -> None
     assert sorted(lines) == [f"sent to {name}@example.org" for name in ("ada", "busy", "later")]
 
 
+@pytest.fixture
+def database(monkeypatch: pytest.MonkeyPatch) -> Iterator[Postgres]:
+    with ExitStack() as stack:
+        try:
+            server = stack.enter_context(postgres())
+        except NoPostgresError as error:
+            pytest.skip(str(error))
+        server.create_database("shop")
+        monkeypatch.setenv("DATABASE_URL", f"postgresql://{USER}@127.0.0.1:{server.port}/shop")
+        monkeypatch.setenv("INSTANCE", "1")
+        yield server
+
+
 @contextmanager
-def web_service(klamm: Kit) -> Iterator[Any]:
+def web_service(klamm: Kit) -> Iterator[tuple[Program, Any]]:
     httpx = pytest.importorskip("httpx")
     port = free_range(1)
     service = klamm.run(example("fastapi_service.py"), restart=False, env={"PORT": port})
     service.wait_for_output("Uvicorn running")
     with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=WAIT_S) as client:
-        yield client
+        yield service, client
     service.stop()
     assert "Application shutdown complete" in service.output
-    assert "Traceback" not in service.output
 
 
-def test_the_web_service_counts_orders_and_knows_them_after_a_restart(klamm: Kit) -> None:
-    with web_service(klamm) as client:
-        assert client.post("/orders", json={"item": "tea", "quantity": 2}).status_code == 201
-        klamm.wait_until(lambda: client.get("/totals").json() == {"tea": 2})
-    klamm.topic("web-orders").seed(["no order", None, {"item": "tea", "quantity": 1}], key="tea")
-    with web_service(klamm) as client:
-        klamm.wait_until(lambda: client.get("/totals").json() == {"tea": 3})
+def order_tea(client: Any, quantity: int) -> str:
+    """Places an order in a trace whose id is the quantity, and returns the id of the order."""
+    headers = {"traceparent": f"00-{quantity:032x}-{1:016x}-01"}
+    response = client.post("/orders", json={"item": "tea", "quantity": quantity}, headers=headers)
+    assert response.status_code == 202
+    return str(response.json()["id"])
 
 
-def test_the_web_service_can_be_started_twice_in_one_process(klamm: Kit) -> None:
-    service = runpy.run_path(str(example("fastapi_service.py")[-1]))
+def test_the_web_service_bills_and_traces_each_order_across_a_database_restart(klamm: Kit, database: Postgres) -> None:
+    invoices = klamm.topic("web-invoices")
+    klamm.topic("web-orders").seed(["no order"])
+    with web_service(klamm) as (service, client):
+        ids = {1: order_tea(client, 1)}
+        invoices.wait_for(count=1)
+        database.stop()
+        ids |= {quantity: order_tea(client, quantity) for quantity in range(2, 21)}
+        assert client.get(f"/invoices/{ids[1]}").status_code == 503
+        service.wait_for_output("the database is not available")
+        assert client.get("/health").status_code == 200
+        database.start()
+        klamm.group("web-billing").wait_caught_up()
+        assert client.get(f"/invoices/{ids[20]}").json()["cents"] == 7000
+    assert "Traceback" not in service.output and "record_failed" not in service.output
 
-    async def order_once(quantity: int) -> None:
-        async with service["lifespan"](service["app"]):
-            await service["place_order"](service["Order"](item="tea", quantity=quantity))
-            await until(lambda: service["totals"]["tea"] >= quantity)
+    records = sorted(invoices.wait_for(count=20), key=lambda record: record.json["cents"])
+    for record, (quantity, order_id) in zip(records, ids.items(), strict=True):
+        assert record.json == {"order_id": order_id, "cents": 350 * quantity}
+        assert f"00-{quantity:032x}-" in str(dict(record.headers)["traceparent"])
+    assert database.query("shop", "SELECT count(*) FROM invoices") == [["20"]]
+    assert [letter.value for letter in klamm.topic("web-orders.dead").records()] == [b"no order"]
 
-    asyncio.run(order_once(1))
-    asyncio.run(order_once(16))
-    assert service["totals"] == {"tea": 17}
+
+@pytest.mark.usefixtures("database")
+def test_the_web_service_ends_when_billing_fails_and_catches_up_at_its_next_start(klamm: Kit) -> None:
+    invoices = klamm.topic("web-invoices")
+    with web_service(klamm) as (service, client):
+        order_tea(client, 1)
+        invoices.wait_for(count=1)
+        with Producer(transactional_id="web-billing-1") as rival:
+            rival.init_transactions()
+        order_tea(client, 2)
+        assert service.wait() != 0
+        assert "ProducerFencedError" in service.output
+    with web_service(klamm):
+        klamm.group("web-billing").wait_caught_up()
+    assert sorted(invoice.json["cents"] for invoice in invoices.wait_for(count=2)) == [350, 700]
+
+
+@pytest.mark.usefixtures("database")
+def test_the_web_service_is_unhealthy_without_billing_and_can_start_again_in_one_process(
+    klamm: Kit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    testclient = pytest.importorskip("fastapi.testclient")
+    monkeypatch.setattr("opentelemetry.trace.set_tracer_provider", lambda _: None)  # a process can set only one
+    monkeypatch.setattr("signal.raise_signal", lambda _: None)
+    app = runpy.run_path(example("fastapi_service.py")[-1])["app"]
+    # The producer asks once when it starts, and again in `run`.
+    klamm.on("InitProducerId", times=2, transactional_id="web-billing-1").error("TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
+    with testclient.TestClient(app) as client:
+        klamm.wait_until(lambda: client.get("/health").status_code == 503)
+        order_tea(client, 1)
+    with testclient.TestClient(app) as client:
+        klamm.topic("web-invoices").wait_for(count=1)
+        assert client.get("/health").status_code == 200
 
 
 def test_a_killed_leader_loses_no_record() -> None:
