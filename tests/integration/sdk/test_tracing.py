@@ -155,11 +155,13 @@ def test_each_attempt_of_run_continues_the_trace(spans: InMemorySpanExporter, to
     assert_results_continue_the_traces(spans, topic)
 
 
-def test_an_async_run_continues_the_trace(spans: InMemorySpanExporter, topic: str) -> None:
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_an_async_run_continues_the_trace(spans: InMemorySpanExporter, topic: str, concurrency: int) -> None:
     producer = AsyncProducer()
     consumer = AsyncConsumer(topic, group_id=topic, auto_offset_reset="earliest")
 
     async def handle(record: ConsumerRecord) -> object:
+        await asyncio.sleep(0)  # lets the calls overlap
         if record.offset == 0:
             return await producer.send("results", record.value)
         consumer.wakeup()
@@ -167,7 +169,7 @@ def test_an_async_run_continues_the_trace(spans: InMemorySpanExporter, topic: st
 
     async def main() -> None:
         async with producer, consumer:
-            await consumer.run(handle, producer)
+            await consumer.run(handle, producer, concurrency=concurrency)
 
     asyncio.run(main())
     assert_results_continue_the_traces(spans, topic)
