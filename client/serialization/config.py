@@ -62,6 +62,8 @@ def _pop_conversion(
         model = model_of(annotation)
         if registry is None and isinstance(model, ProtobufModel) and len(model.classes) > 1:
             raise TypeError("without a registry, a record does not say which message it is")
+        if registry is None:
+            model.check_json()
         typed = typed_writing if direction == "serialize" else typed_reading
         return typed(model, part, registry, schema)
     except KafkaConfigurationError:

@@ -1,7 +1,7 @@
 """Writes and reads a user's type as Avro, with fastavro.
 
-fastavro drops fields that the schema lacks, cuts off microseconds, rounds floats, and takes a datetime without a zone
-for local time. So a record is read back and compared before it is sent, unless it fits its schema exactly.
+fastavro drops fields that the schema lacks, and takes a datetime without a zone for local time. So a record is read
+back and compared before it is sent, unless it fits its schema exactly.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from typing import Any
 import fastavro
 
 from ...client.serialization.models.comparison import fields_of
-from ...client.serialization.models.model import DataModel, check_unchanged
+from ...client.serialization.models.model import DataModel
+from ...client.serialization.models.unions import with_members_chosen
 from ..avro.bare_bytes import from_avro, to_avro
 from ..avro.model import INTEGERS, Type
 from ..avro.parser import parse
@@ -25,6 +26,7 @@ from ..avro.printer import text_of
 from ..avro.records import AvroCodec
 from ..schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from .avro_fit import Fits, exact_fit
+from .avro_names import records_of, with_names
 
 _SEQUENCES = (list, tuple, set, frozenset)
 
@@ -36,14 +38,18 @@ class AvroEvents:
         self._model = model
         self._root = parse(schema).root
         self._parsed = _for_fastavro(self._root)
+        self._roots = [self._root]
         self._parsed_for_reader = None
         if reader_schema is not None and reader_schema.type is SchemaType.AVRO:
-            self._parsed_for_reader = _for_fastavro(parse(reader_schema).root)
+            reader_root = parse(reader_schema).root
+            self._roots.append(reader_root)
+            self._parsed_for_reader = _for_fastavro(reader_root)
         self._strict_codec = AvroCodec(self._root)  # much slower, but has limits, and its errors name the field
         self._is_first = True
         types = _types_in(self._root)
         self._needs_limits = any(map(_is_unbounded, types))
-        self._needs_classes = any(len(_records_of(inner)) > 1 for inner in types)
+        self._needs_classes = any(len(records_of(inner)) > 1 for inner in types)
+        self._needs_names = self._needs_classes or any(len(place.classes) > 1 for place in model.places)
 
     def encoder(self) -> Callable[[Any], bytes]:
         """Returns the function that writes a value."""
@@ -52,23 +58,33 @@ class AvroEvents:
     def _encode(self, fits_exactly: Fits, value: Any) -> bytes:
         model = self._model
         content = model.to_python(value)
-        reads_back = self._is_first or not fits_exactly(content)
+        reads_back = self._is_first or self._needs_names or not fits_exactly(content)
         if reads_back:
-            original = value if self._needs_classes else None
-            content = _prepared(content, original, self._root, self._root.root_path)
-        stream = BytesIO()
+            content = self._prepare(content, value)
         try:
-            fastavro.schemaless_writer(stream, self._parsed, content)
-            data = from_avro(stream.getvalue(), self._root)
+            data = self._write(content)
             if reads_back:
-                check_unchanged(value, self.decode(data))
+                model.check_unchanged(value, self.decode(data), self._round_trip)
             elif model.may_change_values():
-                check_unchanged(value, model.from_python(content))
+                model.check_unchanged(value, model.from_python(content), self._round_trip)
         except Exception:
             self._strict_codec.encode_python(content)  # raises a better error, if it finds the reason
             raise
         self._is_first = False
         return data
+
+    def _prepare(self, content: Any, value: Any) -> Any:
+        original = value if self._needs_classes else None
+        return _prepared(content, original, self._root, self._root.root_path)
+
+    def _write(self, content: Any) -> bytes:
+        stream = BytesIO()
+        fastavro.schemaless_writer(stream, self._parsed, content)
+        return from_avro(stream.getvalue(), self._root)
+
+    def _round_trip(self, value: Any) -> Any:
+        content = self._prepare(self._model.to_python(value), value)
+        return self.decode(self._write(content))
 
     def decode(self, data: bytes) -> Any:
         """Reads a value, and lets its type validate it."""
@@ -76,9 +92,13 @@ class AvroEvents:
             self._strict_codec.decode(data)
         data = to_avro(data, self._root)
         stream = BytesIO(data)
-        content = fastavro.schemaless_reader(stream, self._parsed, self._parsed_for_reader)
+        content = fastavro.schemaless_reader(
+            stream, self._parsed, self._parsed_for_reader, return_record_name=self._needs_names
+        )
         if stream.tell() < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
+        if self._needs_names:
+            content = with_members_chosen(with_names(content, self._roots), self._model.places[0])
         return self._model.from_python(content)
 
 
@@ -143,7 +163,7 @@ def _prepared_branch(content: Any, original: Any, union: Type, path: str) -> Any
 
 def _branches_for_object(content: dict[str, Any], class_name: str, union: Type) -> list[Type]:
     """Returns the best candidates. Left to itself, fastavro takes the first of two records with the same fields."""
-    records = _records_of(union)
+    records = records_of(union)
     with_name = [record for record in records if record.name == class_name]
     with_fields = [record for record in with_name or records if record.fields.keys() == content.keys()]
     maps = [branch for branch in union.members if branch.kind == "map"]
@@ -165,10 +185,6 @@ def _text(content: Any) -> str:
     if isinstance(content, Enum):
         content = content.value
     return content.isoformat() if isinstance(content, date | time) else str(content)
-
-
-def _records_of(union: Type) -> list[Type]:
-    return [branch for branch in union.members if branch.kind == "record"]
 
 
 def _children(schema: Type) -> list[Type]:

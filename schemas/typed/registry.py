@@ -194,8 +194,8 @@ def _schema_choice(model: Model, part: Part, source: SchemaSource | None) -> Sch
             raise ValueError(f"a string is the text of a schema; for a file, pass Path({source!r})")
         schema = schema_of(source)
         check_format(model, schema)
-        if schema.type is SchemaType.AVRO:
-            encoder(model, schema)  # refuses a schema that is not valid
+        if schema.type is not SchemaType.PROTOBUF:
+            encoder(model, schema)  # refuses an Avro schema that is not valid, and a type that JSON cannot hold
         return schema
 
 

@@ -9,7 +9,8 @@ from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin
 
 from typing_extensions import is_typeddict
 
-from .comparison import first_change
+from .comparison import Position, changes
+from .places import Place
 
 
 class Model(ABC):
@@ -23,6 +24,14 @@ class Model(ABC):
         """A value that is not None is an instance of one of these."""
         self.allows_none = any(member in (NoneType, Any) for member in _members(annotation))
         self.name = " | ".join(member.__name__ for member in self.classes)
+        self.places = [Place(self.name)]
+        """What each part of a value can hold. The first place is that of the whole value."""
+
+    def check_json(self) -> None:  # noqa: B027  # most types have nothing to check
+        """Refuses a type that needs its records to name their classes, which JSON does not do.
+
+        :raises TypeError: a union has no tag
+        """
 
     def check_writable(self, *, with_json_schema: bool = False) -> None:  # noqa: B027  # most types have nothing to check
         """Refuses a type whose values would not be read back as they were.
@@ -40,12 +49,32 @@ class Model(ABC):
         encode = self.encode
         decode = self.decode
 
+        def round_trip(value: Any) -> Any:
+            return decode(encode(value))
+
         def checked_encode(value: Any) -> bytes:
             data = encode(value)
-            check_unchanged(value, decode(data))
+            self.check_unchanged(value, decode(data), round_trip)
             return data
 
         return checked_encode
+
+    def check_unchanged(self, sent: Any, read: Any, round_trip: Callable[[Any], Any]) -> None:
+        """Compares a value with what a consumer would get.
+
+        :param round_trip: writes another value, and reads it back
+        :raises ValueError: they differ; the message names the field
+        """
+        if sent == read:
+            return
+        start = Position(type(sent).__name__, self.places[0])
+        found = list(changes(sent, read, start))
+        refused = [change for change in found if not change.may_be_rounding]
+        if found and not refused:
+            # A serializer that rounds leaves a rounded value alone. One that turns euros into cents does not.
+            refused = list(changes(read, round_trip(read), start))
+        if refused:
+            raise ValueError(refused[0].description)
 
 
 class DataModel(Model):
@@ -55,6 +84,7 @@ class DataModel(Model):
 
     def checked_json_encoder(self) -> Callable[[Any], bytes]:
         """Returns an encoder as `checked_encoder` does, for a record that must be JSON."""
+        self.check_json()
         return self.checked_encoder()
 
     @abstractmethod
@@ -68,15 +98,6 @@ class DataModel(Model):
     @abstractmethod
     def from_python(self, content: Any) -> Any:
         """Validates such dicts and lists, and returns the value."""
-
-
-def check_unchanged(sent: Any, read: Any) -> None:
-    """Compares a value with what a consumer would get.
-
-    :raises ValueError: they differ; the message names the field
-    """
-    if change := first_change(sent, read, type(sent).__name__):
-        raise ValueError(change)
 
 
 def classes_of(annotation: Any) -> tuple[type, ...]:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pydantic
 
 from .model import DataModel, without_none
+from .places import places_of
+from .pydantic_shapes import PydanticShapes
 from .pydantic_survey import Survey
+from .unions import missing_tag, with_members_chosen
 
 
 class PydanticModel(DataModel):
@@ -23,10 +27,26 @@ class PydanticModel(DataModel):
         except pydantic.PydanticUserError as error:
             raise TypeError(str(error)) from error
         self._type = without_none(annotation)
-        self._survey = Survey(self._adapter.core_schema, self.name)
+        schema = self._adapter.core_schema
+        self._survey = Survey(schema, self.name)
+        self.places = places_of(schema, self.name, PydanticShapes(schema).shapes_of)
+        self._missing_tag = missing_tag(self.places)
         self._serializer = self._adapter.serializer
         self.encode = self._to_json
         self.decode = self.from_json = self._adapter.validator.validate_json
+        if any(place.is_plain_union for place in self.places):
+            self.decode = self.from_json = self._from_json_with_tags
+
+    def _from_json_with_tags(self, data: bytes) -> Any:
+        self.check_json()
+        value = self._adapter.validator.validate_json(data)
+        # If the tags have defaults, pydantic also accepts a record without one.
+        with_members_chosen(json.loads(data), self.places[0])
+        return value
+
+    def check_json(self) -> None:
+        if self._missing_tag:
+            raise TypeError(self._missing_tag)
 
     def _to_json(self, value: Any) -> bytes:
         # Reading the record back finds wrong types. warnings="error" would release the GIL for each record, which costs
@@ -46,6 +66,7 @@ class PydanticModel(DataModel):
         return survey.is_doubtful
 
     def json_schema(self) -> dict[str, Any]:
+        self.check_json()
         try:
             # The schema for serialization would require computed fields, which `round_trip` leaves out.
             return pydantic.TypeAdapter(self._type).json_schema(mode="validation")

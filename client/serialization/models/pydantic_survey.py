@@ -7,10 +7,9 @@ new feature of pydantic can cost time, but cannot hide a change.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import combinations
 from typing import Any, Final
 
-_Schema = Mapping[str, Any]
+CoreSchema = Mapping[str, Any]
 
 _EXACT_KINDS: Final = {
     *("none", "bool", "int", "float", "decimal", "str", "bytes", "uuid", "literal", "enum"),
@@ -26,12 +25,9 @@ _INNER_SCHEMAS: Final = ("schema", "items_schema", "keys_schema", "values_schema
 
 
 class Survey:
-    """The findings for one type.
+    """The findings for one type."""
 
-    :raises TypeError: a union has members that no reader can tell apart
-    """
-
-    def __init__(self, schema: _Schema, name: str) -> None:
+    def __init__(self, schema: CoreSchema, name: str) -> None:
         self.losses: list[str] = []
         """Describes each field whose value is always lost."""
         self.schema_mismatches: list[str] = []
@@ -42,7 +38,7 @@ class Survey:
         self._visited: set[str] = set()
         self._visit(schema, name, {})
 
-    def _visit(self, schema: _Schema, path: str, config: _Schema) -> None:
+    def _visit(self, schema: CoreSchema, path: str, config: CoreSchema) -> None:
         kind = schema["type"]
         config = schema.get("config", config)
         self.is_doubtful |= _is_doubtful(schema, config)
@@ -56,40 +52,25 @@ class Survey:
             case "definition-ref" if schema["schema_ref"] not in self._visited:
                 self._visited.add(schema["schema_ref"])
                 self._visit(self._definitions[schema["schema_ref"]], path, config)
-            case "union":
-                self._check_union(schema, path)
-        for name, field in _fields(schema).items():
+        for name, field in fields_in(schema).items():
             self._check_alias(name, field, f"{path}.{name}", config)
             self._visit(field, f"{path}.{name}", config)
-        for inner in _inner_schemas(schema):
+        for inner in inner_schemas(schema):
             self._visit(inner, path, config)
 
-    def _check_alias(self, name: str, field: _Schema, path: str, config: _Schema) -> None:
+    def _check_alias(self, name: str, field: CoreSchema, path: str, config: CoreSchema) -> None:
         written_name = field.get("serialization_alias", name)
-        read_names = _alias_names(field.get("validation_alias", name)) if config.get("validate_by_alias", True) else []
-        if config.get("validate_by_name") or config.get("populate_by_name"):
-            read_names.append(name)
+        names = read_names(name, field, config)
         remedy = "use `alias`, or the same name as `serialization_alias` and `validation_alias`"
-        if written_name not in read_names:
+        if written_name not in names:
             self.losses.append(f"{path} is written as {written_name!r}, but not read by that name; {remedy}")
-        elif written_name != read_names[0]:
+        elif written_name != names[0]:
             self.schema_mismatches.append(
-                f"{path} is written as {written_name!r}, but its JSON Schema has {read_names[0]!r}; {remedy}"
+                f"{path} is written as {written_name!r}, but its JSON Schema has {names[0]!r}; {remedy}"
             )
 
-    def _check_union(self, union: _Schema, path: str) -> None:
-        members = [self._definitions.get(member.get("schema_ref"), member) for member in _inner_schemas(union)]
-        models = [member for member in members if "cls" in member and "fields" in member.get("schema", ())]
-        for first, second in combinations(models, 2):
-            if _field_types(first) == _field_types(second):
-                names = f"{first['cls'].__name__} and {second['cls'].__name__}"
-                raise TypeError(
-                    f"in {path}, {names} have the same fields, so one would be read as the other; "
-                    f'give each a field such as `kind: Literal["{first["cls"].__name__.lower()}"]`'
-                )
 
-
-def _is_doubtful(schema: _Schema, config: _Schema) -> bool:
+def _is_doubtful(schema: CoreSchema, config: CoreSchema) -> bool:
     return (
         schema["type"] not in _EXACT_KINDS
         or any(schema.get(option) for option in _DOUBTFUL_OPTIONS)
@@ -108,25 +89,15 @@ def _hides_secrets(serializer: object) -> bool:
     return is_pydantics and "secret" in getattr(serializer, "__qualname__", "").lower()
 
 
-def _fields(schema: _Schema) -> Mapping[str, _Schema]:
+def fields_in(schema: CoreSchema) -> Mapping[str, CoreSchema]:
+    """Returns the fields that a schema lists, by their names in Python."""
     if schema["type"] == "dataclass-args":
         return {field["name"]: field for field in schema["fields"]}
     return dict(schema["fields"]) if schema["type"] in ("model-fields", "typed-dict") else {}
 
 
-def _field_types(model: _Schema) -> dict[str, _Schema]:
-    types = {}
-    for name, field in _fields(model["schema"]).items():
-        types[field.get("serialization_alias", name)] = _without_default(field["schema"])
-    return types
-
-
-def _without_default(schema: _Schema) -> _Schema:
-    inner: _Schema = schema["schema"] if schema["type"] == "default" else schema
-    return inner
-
-
-def _inner_schemas(schema: _Schema) -> list[_Schema]:
+def inner_schemas(schema: CoreSchema) -> list[CoreSchema]:
+    """Returns the schemas directly inside one, apart from those of its fields."""
     choices = schema.get("choices", [])
     if isinstance(choices, dict):
         return list(choices.values())
@@ -135,6 +106,14 @@ def _inner_schemas(schema: _Schema) -> list[_Schema]:
         content = schema.get(key, [])
         inner += content if isinstance(content, list) else [content]
     return inner
+
+
+def read_names(name: str, field: CoreSchema, config: CoreSchema) -> list[str]:
+    """Returns the names under which a record may have a field."""
+    names = _alias_names(field.get("validation_alias", name)) if config.get("validate_by_alias", True) else []
+    if config.get("validate_by_name") or config.get("populate_by_name"):
+        names.append(name)
+    return names
 
 
 def _alias_names(alias: str | list[Any]) -> list[str]:

@@ -24,6 +24,7 @@ from pydantic import BaseModel, Field, SecretStr, create_model
 from typing_extensions import TypeAliasType
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
+VIENNA = ZoneInfo("Europe/Vienna")
 T = TypeVar("T")
 
 
@@ -76,6 +77,10 @@ def struct_with(annotation: Any) -> Any:
     return msgspec.defstruct("Event", [("field", annotation)])
 
 
+def written_by(annotation: Any, serializer: Any) -> Any:
+    return Annotated[annotation, pydantic.PlainSerializer(serializer)]
+
+
 def trip(value: Any, annotation: Any) -> Any:
     return read(write(value, value_type=annotation), value_type=annotation).value
 
@@ -99,7 +104,6 @@ def test_fields_come_back_equal(make_type: Any, content: Any) -> None:
         (Opened | Closed, Closed()),
         (Annotated[Opened | Closed, Field(discriminator="kind")] | None, Closed()),
         (TypeAliasType("Change", Opened | Closed), Closed()),
-        (Paid | PaidByCard, PaidByCard(cents=1, card="visa")),
         (list[Paid], [Paid(cents=1)]),
         (Page[Paid], Page(entries=[Paid(cents=1)])),
         (Folder, Folder(folders=[{"folders": []}])),
@@ -206,20 +210,28 @@ def test_a_secret_can_be_read_and_can_be_revealed_on_purpose() -> None:
         (model_with(float | None), None, math.inf),
         (model_with(list[float | None]), [1.0], [math.nan]),
         (model_with(Paid), Paid(cents=1), PaidByCard(cents=1, card="visa")),
-        (model_with(Any), "text", NOON),
+        (model_with(Any), "text", SecretStr("tea")),
         (model_with(dict), {"a": 1}, {1: 1}),
-        (model_with(list), [1], [(1, 2)]),
+        (model_with(list), [1], [(1, math.inf)]),
         (model_with(dict[str | None, int]), {"a": 1}, {None: 1}),
         (model_with(str | UUID), "text", str(UUID(int=1))),
         (model_with(Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]), 0, 1),
-        (model_with(Annotated[float, pydantic.PlainSerializer(lambda price: round(price))]), 1.0, 1.5),
+        (model_with(written_by(float, lambda euros: euros * 100)), 0.0, 0.01),
+        (model_with(written_by(datetime, lambda at: f"{at:%Y-%m-%dT%H:%M:%S}")), NOON.replace(tzinfo=None), NOON),
+        (model_with(written_by(datetime, lambda at: f"{at:%Y-%m-%dT%H:%M:%S}Z")), NOON, NOON.astimezone(VIENNA)),
+        (
+            create_model("Event", field=(written_by(float, lambda price: round(price)), Field(0.0, exclude=True))),
+            0,
+            0.3,
+        ),
+        (create_model("Event", field=(Any, Field("", exclude=True))), "", UUID(int=1)),
         (model_with(bytes, ser_json_bytes="base64"), b"", b"tea"),
         (create_model("Event", field=(int, Field(0, exclude=True))), 0, 1),
         (dataclass_with(int), 1, "one"),
         (dataclass_with(str), "text", NOON),
         (dataclass_with(float | None), 1.0, math.inf),
         (struct_with(float), 1, 2**53 + 1),
-        (struct_with(Any), [1], {1}),
+        (struct_with(Any), [1], b"tea"),
     ],
 )
 def test_a_value_that_would_change_is_refused_even_after_good_ones(event: Any, harmless: Any, changed: Any) -> None:
@@ -233,6 +245,7 @@ def test_a_value_that_would_change_is_refused_even_after_good_ones(event: Any, h
     ("annotation", "harmless", "unvalidated"),
     [
         (int, 1, None),
+        (float | None, 1.0, math.inf),
         (Refund, Refund(cents=1), None),
         (list[str], ["tea"], [None]),
         (list[str] | None, None, ["tea", None]),
@@ -250,7 +263,7 @@ def test_a_default_that_pydantic_has_not_validated_is_refused(annotation: Any, h
 
 @each_library
 def test_a_time_in_the_repeated_hour_of_autumn_is_not_taken_for_a_change(make_type: Any) -> None:
-    moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Vienna"))
+    moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=VIENNA)
     event = make_type(datetime)
     assert trip(event(field=moment), event).field.timestamp() == moment.timestamp()
 
@@ -270,7 +283,7 @@ def test_a_record_that_is_passed_on_loses_the_id_of_its_old_schema() -> None:
     ("arguments", "reason"),
     [
         ({"value_type": "Paid"}, "not a type"),
-        ({"value_type": Paid | Refund}, "same fields"),
+        ({"value_type": Paid | Refund}, "no tag"),
         ({"value_type": Line | dataclass_with(int)}, "more than one dataclass"),
         ({"value_type": dataclass_with(Exception)}, "Exception"),
         ({"value_type": model_with("Missing")}, "Missing"),
@@ -308,3 +321,58 @@ def test_a_value_that_was_assigned_without_validation_is_refused_after_the_first
     offer.price = price
     with pytest.raises(IllegalArgumentError):
         serializer.serialize("offers", None, offer, None)
+
+
+@pytest.mark.parametrize(
+    ("sent", "serializer", "expected"),
+    [
+        (NOON, lambda at: at.isoformat(timespec="milliseconds"), NOON.replace(microsecond=123000)),
+        (NOON.astimezone(VIENNA), lambda at: int(at.timestamp()), NOON.replace(microsecond=0)),
+        (NOON.time(), lambda at: at.isoformat("minutes"), NOON.time().replace(microsecond=0)),
+        (timedelta(seconds=1.5), lambda span: span.seconds, timedelta(seconds=1)),
+        (21.789, lambda degrees: round(degrees, 1), 21.8),
+        (Decimal("1.239"), lambda price: f"{price:.2f}", Decimal("1.24")),
+    ],
+)
+def test_a_serializer_may_round(sent: Any, serializer: Any, expected: Any) -> None:
+    class Reading(BaseModel):
+        annotated: list[written_by(type(sent), serializer) | None]
+        decorated: type(sent) = Field(alias="other")
+
+        @pydantic.field_serializer("decorated", when_used="json")
+        def rounded(self, value: Any) -> Any:
+            return serializer(value)
+
+    assert trip(Reading(annotated=[sent], other=sent), Reading) == Reading(annotated=[expected], other=expected)
+
+
+@each_library
+def test_a_field_of_any_type_is_read_as_plain_data(make_type: Any) -> None:
+    event = make_type(dict[str, Any])
+    sent = {"id": UUID(int=1), "more": (NOON.date(), Decimal("1.10"), Color.RED, {1}, Line(1))}
+    expected = {"id": str(UUID(int=1)), "more": ["2026-01-31", "1.10", "red", [1], {"count": 1}]}
+    assert trip(event(field=sent), event).field == expected
+
+
+@pytest.mark.parametrize(
+    ("annotation", "default"),
+    [
+        (pydantic.HttpUrl, "http://a.b/"),
+        (list[pydantic.HttpUrl], ["http://a.b"]),
+        (Decimal, "0.10"),
+        (Color, "red"),
+        (timedelta, 30),
+        (set[str], []),
+    ],
+)
+def test_a_default_is_read_as_the_type_of_its_field(annotation: Any, default: Any) -> None:
+    event = create_model("Event", field=(annotation, default))
+    assert trip(event(), event).field == event(field=default).field
+
+
+@pytest.mark.parametrize("client", [AsyncProducer, AsyncConsumer])
+def test_a_table_of_sqlmodel_is_refused(client: Any) -> None:
+    row = model_with(int, table=True)  # SQLModel marks its tables in this way
+    for annotation in (row, model_with(list[row])):
+        with pytest.raises(KafkaConfigurationError, match="table=True"):
+            client(value_type=annotation)

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import make_dataclass
-from datetime import UTC, date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
 from io import BytesIO
@@ -89,12 +89,11 @@ def test_fields_come_back_equal(make_type: Any, annotation: Any, content: Any, a
     ("content", "avro_type"),
     [
         (NOON.replace(tzinfo=None), MILLIS),
-        (NOON.replace(microsecond=1), MILLIS),
         (NOON, LOCAL_MILLIS),
         (NOON, {"type": "int", "logicalType": "date"}),
         (Decimal("1.234"), PRICE),
         (Decimal("0.1234567890123456789"), "double"),
-        (0.1, "float"),
+        (1e300, "float"),
         (1.5, "long"),
         (2**40, "int"),
         (2**53 + 1, "double"),
@@ -112,6 +111,22 @@ def test_a_value_that_would_change_is_refused(make_type: Any, content: Any, avro
     write(event(field=[]))  # later records are not all read back
     with pytest.raises(ValueError, match=r"Event\.field"):
         write(event(field=[content]))
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("content", "avro_type", "expected"),
+    [
+        (NOON.replace(microsecond=1999), MILLIS, NOON.replace(microsecond=1000)),
+        (NOON.replace(microsecond=1, tzinfo=None), LOCAL_MILLIS, NOON.replace(tzinfo=None)),
+        (time(12, microsecond=1), {"type": "int", "logicalType": "time-millis"}, time(12)),
+        (21.7, ["null", "float"], 21.700000762939453),
+    ],
+)
+def test_a_value_gets_the_precision_of_its_schema(make_type: Any, content: Any, avro_type: Any, expected: Any) -> None:
+    event = make_type(type(content))
+    schema = avro_record("Event", field=avro_type)
+    assert decode(encode(event(field=content), event, schema), event, schema).field == expected
 
 
 def test_a_value_that_fits_the_schema_is_still_refused_if_its_type_would_change_it() -> None:
