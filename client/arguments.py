@@ -60,17 +60,17 @@ class CommonArguments(SecurityArguments, total=False):
 
 
 class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
-    value_type: Annotated[TypeForm[V], Argument(None)]
+    value_type: Annotated[TypeForm[V] | Mapping[str, TypeForm[V]], Argument(None)]
     """The type of the values: a pydantic model, a dataclass, a msgspec Struct, a Protobuf message, or a union. Add
-    `| None` to allow tombstones.
+    `| None` to allow tombstones. A dict such as `{"invoices": Invoice, "mails": Mail}` gives each topic its own type.
     """
-    key_type: Annotated[TypeForm[K], Argument(None)]
+    key_type: Annotated[TypeForm[K] | Mapping[str, TypeForm[K]], Argument(None)]
     """The same for keys. A `str`, an `int` or a `UUID` is written as plain text."""
     registry: Annotated[SchemaRegistry | None, Argument(None)]
     """A `klamm.schemas.Registry` for the schemas of these types. None: records are plain JSON or Protobuf."""
     value_schema: Annotated[SchemaSource | None, Argument(None)]
     """A schema as text, a dict or a `Path`, or "latest". A producer writes with it, instead of deriving one from the
-    type. A consumer converts Avro records to it.
+    type. A consumer converts Avro records to it. If `value_type` is a dict, a dict here maps topics to schemas.
     """
     key_schema: Annotated[SchemaSource | None, Argument(None)]
     """The same for keys."""

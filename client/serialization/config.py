@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from ...proto.errors import KafkaConfigurationError
@@ -10,9 +11,9 @@ from .deserializer import RecordDeserializer
 from .functions import function_conversion
 from .models import model_of
 from .models.protobuf_model import ProtobufModel
-from .registry import SchemaRegistry
+from .registry import SchemaRegistry, SchemaSource
 from .serializer import RecordSerializer
-from .typed import typed_reading, typed_writing
+from .typed import by_topic, typed_reading, typed_writing
 
 
 def pop_serializer(arguments: dict[str, Any]) -> RecordSerializer:
@@ -58,6 +59,25 @@ def _pop_conversion(
         return None if function is None else function_conversion(function, part, direction)
     if function is not None:
         raise KafkaConfigurationError(f"{part}_type cannot be used with {function_name}; choose one of them")
+    if not isinstance(annotation, Mapping):
+        return _typed_conversion(annotation, part, direction, registry, schema)
+    if not annotation or not all(isinstance(topic, str) for topic in annotation):
+        raise KafkaConfigurationError(f'{part}_type: a dict must map topics to types, such as {{"orders": Order}}')
+    schemas = schema if isinstance(schema, Mapping) else dict.fromkeys(annotation, schema)
+    if unknown := [topic for topic in schemas if topic not in annotation]:
+        raise KafkaConfigurationError(
+            f"{part}_schema must map the topics of {part}_type to their schemas, but {unknown[0]!r} is not one of them"
+        )
+    conversions = {
+        topic: _typed_conversion(topic_type, part, direction, registry, schemas.get(topic))
+        for topic, topic_type in annotation.items()
+    }
+    return by_topic(conversions, part)
+
+
+def _typed_conversion(
+    annotation: Any, part: Part, direction: Direction, registry: SchemaRegistry | None, schema: SchemaSource | None
+) -> Conversion:
     try:
         model = model_of(annotation)
         if registry is None and isinstance(model, ProtobufModel) and len(model.classes) > 1:

@@ -29,6 +29,17 @@ class Conversion:
     """If False, a consumer takes a record without this part for a bad one."""
     caches_schema_ids: bool = False
     """True if it asks a registry for the id of a schema only once."""
+    replaces_schema: bool = False
+    """True if a serializer chooses the schema, so that a header which names another one would be wrong."""
+    choose: Callable[[str], Conversion] | None = None
+    """Returns the conversion of a topic, if each has its own."""
+
+    def for_topic(self, topic: str) -> Conversion:
+        """Returns the conversion whose `allows_none` and `replaces_schema` apply to a topic.
+
+        :raises KafkaConfigurationError: the topic has no type
+        """
+        return self if self.choose is None else self.choose(topic)
 
     async def on_event_loop(self, content: Any, topic: str, headers: HeaderList) -> Any:
         """Converts with the function that suits an event loop."""

@@ -7,16 +7,11 @@ from typing import Any, NoReturn
 from ...proto.errors import BadRecordError, KafkaConfigurationError, RetriableError, SchemaRegistryError
 from ..consumer_record import ConsumerRecord
 from . import confluent
-from .conversion import Conversion, Part, RecordConversion
+from .conversion import Part, RecordConversion
 
 
 class RecordDeserializer(RecordConversion):
     """Deserializes the records of one consumer. No deserializer is called for a missing key or value."""
-
-    def __init__(self, for_key: Conversion | None, for_value: Conversion | None) -> None:
-        super().__init__(for_key, for_value)
-        self._needs_key = for_key is not None and not for_key.allows_none
-        self._needs_value = for_value is not None and not for_value.allows_none
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
         """Returns a copy of a raw record, with its key and value deserialized.
@@ -55,9 +50,9 @@ class RecordDeserializer(RecordConversion):
         return self._completed(record, key, value)
 
     def _completed(self, record: ConsumerRecord, key: Any, value: Any) -> ConsumerRecord:
-        if key is None and self._needs_key:
+        if key is None and self._for_key is not None and not self._for_key.for_topic(record.topic).allows_none:
             raise _bad_record(record, "key", "it is missing; to allow that, add `| None` to key_type")
-        if value is None and self._needs_value:
+        if value is None and self._for_value is not None and not self._for_value.for_topic(record.topic).allows_none:
             raise _bad_record(record, "value", "it is a tombstone; to allow that, add `| None` to value_type")
         return record._with(key, value)
 

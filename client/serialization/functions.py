@@ -19,7 +19,8 @@ def function_conversion(function: Any, part: Part, direction: Direction) -> Conv
     """
     if confluent.is_serializer(function):
         conversion = _conversion(confluent.with_context(function, part), is_async=confluent.is_async(function))
-        return replace(conversion, caches_schema_ids=confluent.uses_registry(function))
+        uses_registry = confluent.uses_registry(function)
+        return replace(conversion, caches_schema_ids=uses_registry, replaces_schema=uses_registry)
     if callable(function):
         is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         return _conversion(lambda content, _topic, _headers: function(content), is_async=is_async)

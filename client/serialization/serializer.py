@@ -27,7 +27,7 @@ class RecordSerializer(RecordConversion):
         :raises ArgumentTypeError: the key or the value is not bytes afterwards
         :raises KafkaError: the schema registry has failed
         """
-        own_headers = list(headers) if headers else []
+        own_headers = self._without_old_schemas(headers, topic) if headers else []
         given_count = len(own_headers)
         try:
             if self._for_key is not None:
@@ -41,7 +41,7 @@ class RecordSerializer(RecordConversion):
 
     async def serialize_async(self, topic: str, key: Any, value: Any, headers: Headers | None) -> Serialized:
         """Serializes a record as `serialize` does, on an event loop."""
-        own_headers = list(headers) if headers else []
+        own_headers = self._without_old_schemas(headers, topic) if headers else []
         given_count = len(own_headers)
         try:
             if self._for_key is not None:
@@ -53,13 +53,21 @@ class RecordSerializer(RecordConversion):
             raise
         return self._checked(key, value, own_headers, given_count)
 
+    def _without_old_schemas(self, headers: Headers, topic: str) -> HeaderList:
+        """Forwarded headers may name the schema of another record, which readers would prefer to the new id."""
+        kept = list(headers)
+        for name, conversion in (("__key_schema_id", self._for_key), ("__value_schema_id", self._for_value)):
+            if conversion is not None and conversion.for_topic(topic).replaces_schema:
+                kept = [header for header in kept if header[0] != name]
+        return kept
+
     def _checked(self, key: Any, value: Any, headers: HeaderList, given_count: int) -> Serialized:
         if key is not None and type(key) is not bytes:
             key = _as_bytes(key, "key", self._for_key)
         if value is not None and type(value) is not bytes:
             value = _as_bytes(value, "value", self._for_value)
         if given_count and (added := headers[given_count:]):
-            # A record that is passed on has the header of its old schema. Of two, confluent-kafka would read the first.
+            # A serializer's own header replaces a forwarded one, because its deserializer may read the first of two.
             added_names = {name for name, _ in added}
             headers = [header for header in headers[:given_count] if header[0] not in added_names] + added
         return key, value, headers or None

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from ...proto.errors import ArgumentTypeError, IllegalArgumentError
+from ...proto.errors import ArgumentTypeError, IllegalArgumentError, KafkaConfigurationError
 from .conversion import Conversion, HeaderList, Part
 from .lookups import Lookups
 from .models.model import Model
@@ -20,13 +20,15 @@ def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, sch
     :raises TypeError: the type cannot be written without a loss
     """
     model.check_writable()
+    is_encoded = model.classes != (bytes,)
     if registry is None:
-        return Conversion(_Writer(model, part, lambda _topic: model.checked_encoder()).write)
+        writer = _Writer(model, part, lambda _topic: model.checked_encoder())
+        return Conversion(writer.write, replaces_schema=is_encoded)
     if isinstance(model, TextModel) and schema is None:
         writer = _Writer(model, part, registry.text_writer(model, part))
-        return Conversion(writer.write, writer.write_async)
+        return Conversion(writer.write, writer.write_async, replaces_schema=is_encoded)
     writer = _Writer(model, part, registry.writer(model, part, schema))
-    return Conversion(writer.write, writer.write_async, caches_schema_ids=True)
+    return Conversion(writer.write, writer.write_async, caches_schema_ids=True, replaces_schema=True)
 
 
 def typed_reading(model: Model, part: Part, registry: SchemaRegistry | None, schema: SchemaSource | None) -> Conversion:
@@ -46,17 +48,33 @@ def typed_reading(model: Model, part: Part, registry: SchemaRegistry | None, sch
     return Conversion(read, allows_none=model.allows_none)
 
 
+def by_topic(conversions: Mapping[str, Conversion], part: Part) -> Conversion:
+    """Returns a conversion that passes each record on to the one for its topic."""
+
+    def choose(topic: str) -> Conversion:
+        if topic not in conversions:
+            raise KafkaConfigurationError(f"{part}_type has no type for the topic {topic!r}; add it to the dict")
+        return conversions[topic]
+
+    def convert(content: Any, topic: str, headers: HeaderList) -> Any:
+        return choose(topic).convert(content, topic, headers)
+
+    async def convert_async(content: Any, topic: str, headers: HeaderList) -> Any:
+        return await choose(topic).on_event_loop(content, topic, headers)
+
+    is_async = any(conversion.convert_async for conversion in conversions.values())
+    caches_schema_ids = any(conversion.caches_schema_ids for conversion in conversions.values())
+    return Conversion(convert, convert_async if is_async else None, caches_schema_ids=caches_schema_ids, choose=choose)
+
+
 class _Writer:
     def __init__(self, model: Model, part: Part, encoder_for_topic: Callable[[str], Callable[[Any], bytes]]) -> None:
         self._model = model
         self._part = part
         self._encoders = Lookups(encoder_for_topic)
 
-    def write(self, content: Any, topic: str, headers: HeaderList) -> bytes | None:
+    def write(self, content: Any, topic: str, _headers: HeaderList) -> bytes | None:
         model = self._model
-        if headers:
-            # A record that is passed on may name its old schema in a header, which readers would prefer to the new id.
-            headers[:] = [header for header in headers if header[0] != f"__{self._part}_schema_id"]
         if content is None and model.allows_none:
             return None
         if not isinstance(content, model.classes):
@@ -75,4 +93,19 @@ class _Writer:
         name = self._model.name
         if content is None:
             return ArgumentTypeError(f"the {self._part} is missing; to allow that, use {self._part}_type={name} | None")
-        return ArgumentTypeError(f"the {self._part} must be {name}, but it is {type(content).__name__}")
+        given = type(content)
+        for expected in self._model.classes:
+            if _full_name(expected) == _full_name(given):
+                return ArgumentTypeError(
+                    f"the class {given.__name__} was defined twice, as when a notebook's cell runs again; "
+                    f"create both the producer and the {self._part} after its last definition"
+                )
+            if expected.__name__ == given.__name__:
+                return ArgumentTypeError(
+                    f"the {self._part} must be {_full_name(expected)}, but it is {_full_name(given)}"
+                )
+        return ArgumentTypeError(f"the {self._part} must be {name}, but it is {given.__name__}")
+
+
+def _full_name(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"

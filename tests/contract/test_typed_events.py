@@ -230,6 +230,41 @@ def test_asyncio_looks_up_each_schema_once_and_in_a_thread(klamm: Kit) -> None:
     assert threading.current_thread() not in lookup_threads
 
 
+def test_each_topic_gets_the_schema_of_its_own_type(klamm: Kit, confluent: SchemaRegistryClient) -> None:
+    events = {
+        "orders": ORDER,
+        "mails": make_dataclass("Mail", [("to", str)])("ann"),
+        "refunds": message_class("Refund")(),
+    }
+    typed = {"value_type": {topic: type(event) for topic, event in events.items()}, "registry": Registry()}
+    for topic in events:
+        klamm.topic(topic, partitions=1)
+    klamm.queue("mailers", "mails")
+
+    async def send() -> None:
+        async with AsyncProducer(**typed, value_schema={"orders": AVRO_ORDER}) as producer:
+            for topic, event in events.items():
+                await producer.send(topic, event)
+
+    asyncio.run(send())
+    formats = [confluent.get_latest_version(f"{topic}-value").schema.schema_type for topic in events]
+    assert formats == ["AVRO", "JSON", "PROTOBUF"]
+    with Consumer(*events, auto_offset_reset="earliest", **typed) as consumer:
+        records = [next(consumer) for _ in events]
+    assert {record.topic: record.value for record in records} == events
+    with ShareConsumer("mails", group_id="mailers", **typed) as worker, next(worker) as job:
+        assert job.value == events["mails"]
+
+
+@pytest.mark.parametrize("conf", ID_PLACES)
+def test_forwarded_headers_do_not_name_the_old_schema(confluent: SchemaRegistryClient, conf: Any) -> None:
+    headers = [("trace", b"1"), ("__key_schema_id", b"\1" * 17), ("__value_schema_id", b"\1" * 17)]
+    for_key, for_value = (AvroSerializer(confluent, '"string"', conf=conf) for _ in range(2))
+    record = write("tea", "ann", headers, key_serializer=for_key, value_serializer=for_value)
+    result = read(record, key_type=str, value_type=str, registry=Registry())
+    assert (result.key, result.value, result.headers[0]) == ("ann", "tea", ("trace", b"1"))
+
+
 def test_a_delayed_job_has_the_schema_of_its_own_topic(klamm: Kit, confluent: SchemaRegistryClient) -> None:
     typed = {"value_type": ModelOrder, "registry": Registry()}
     with Admin() as admin, Producer(**typed) as producer:
@@ -247,6 +282,7 @@ def test_the_guide_runs_without_confluent_kafka_and_the_packages_of_the_server(k
     program = [
         f"import sys; sys.modules.update(dict.fromkeys({absent}))",
         sample("typed-first"),
+        sample("typed-topics"),
         sample("typed-bad-record"),
         sample("typed-registry", {"http://localhost:8081": klamm.registry_url}),
         sample("typed-avro"),

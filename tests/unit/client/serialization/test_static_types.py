@@ -55,6 +55,16 @@ with Producer(value_type=Order, key_type=str) as producer:
     producer.send("t", Line(1))  # wrong
     producer.send("t", Order(item="tea"), key=1)  # wrong
 
+with Producer[Order | Line](value_type={"orders": Order, "lines": Line}, key_type={"orders": str}) as results:
+    results.send("lines", Line(1))
+    results.send("lines", Refund(1))  # wrong
+Producer(value_type={"orders": Order, "lines": Line | None}).send("lines", Line(1))
+types = {"orders": Order, "lines": Line}
+Producer(value_type=types).send("lines", Line(1))
+Producer[Order](value_type={"lines": Line})  # wrong
+assert_type(next(Consumer("t", value_type={"t": Order})).value, Order)
+assert_type(next(ShareConsumer[Order | Line]("t", value_type={"t": Order, "u": Line})).value, Order | Line)
+
 async def main() -> None:
     async with AsyncConsumer("t", value_type=Order) as consumer:
         assert_type((await consumer.getone()).value, Order)

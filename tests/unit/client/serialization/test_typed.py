@@ -276,6 +276,35 @@ def test_nan_is_sent_if_the_model_can_keep_it() -> None:
 def test_a_record_that_is_passed_on_loses_the_id_of_its_old_schema() -> None:
     headers = [("__value_schema_id", b"old"), ("__key_schema_id", b"kept")]
     assert write(Line(1), headers=headers, value_type=Line).headers == headers[1:]
+    types = {"value_type": {"orders": Line}, "key_type": {"orders": bytes, "mails": str}}
+    assert write(Line(1), b"unchanged", headers, **types).headers == headers[1:]
+
+
+@pytest.mark.parametrize("reader", [read, read_async])
+def test_each_topic_can_have_its_own_type(reader: Any) -> None:
+    types = {"refunds": Refund | None, "orders": Paid}
+    assert reader(write(Paid(cents=1), value_type=types), value_type=types).value == Paid(cents=1)
+    for wrong in (Refund(cents=1), None):
+        with pytest.raises(ArgumentTypeError):
+            write(wrong, value_type=types)
+    with pytest.raises(BadRecordError):
+        reader(raw_record(None), value_type=types)
+    assert reader(raw_record(None), value_type={"refunds": Refund, "orders": Paid | None}).value is None
+
+
+@pytest.mark.parametrize("content", [b"tea", None])
+def test_a_topic_without_a_type_is_the_fault_of_the_program(content: bytes | None) -> None:
+    with pytest.raises(KafkaConfigurationError, match="orders"):
+        write(content, value_type={"mails": bytes | None})
+    with pytest.raises(KafkaConfigurationError, match="orders"):
+        read(raw_record(content), value_type={"mails": bytes | None})
+
+
+def test_two_classes_with_one_name_are_told_apart() -> None:
+    with pytest.raises(ArgumentTypeError, match="defined twice"):
+        write(model_with(int)(field=1), value_type=model_with(int))
+    with pytest.raises(ArgumentTypeError, match=r"shop\.Paid"):
+        write(Paid(cents=1), value_type=create_model("Paid", __module__="shop"))
 
 
 @pytest.mark.parametrize("client", [AsyncProducer, AsyncConsumer])
@@ -283,6 +312,9 @@ def test_a_record_that_is_passed_on_loses_the_id_of_its_old_schema() -> None:
     ("arguments", "reason"),
     [
         ({"value_type": "Paid"}, "not a type"),
+        ({"value_type": {"orders": "Paid"}}, "not a type"),
+        ({"value_type": {Paid: "orders"}}, "topics to types"),
+        ({"value_type": {}}, "topics to types"),
         ({"value_type": Paid | Refund}, "no tag"),
         ({"value_type": Line | dataclass_with(int)}, "more than one dataclass"),
         ({"value_type": dataclass_with(Exception)}, "Exception"),

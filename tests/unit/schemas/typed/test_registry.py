@@ -90,6 +90,7 @@ def test_bad_arguments_are_refused_without_quoting_a_secret(arguments: Any, monk
         ({"value_type": Duration | Timestamp}, "one .proto file"),
         ({"value_type": Line, "value_schema": '{"type": "record"}'}, "value_schema"),
         ({"value_type": Line, "value_schema": "order.avsc"}, "Path"),
+        ({"value_type": {"orders": Line}, "value_schema": AVRO_ORDER}, "topics"),
         ({"value_type": Renamed}, "Renamed.new"),
     ],
 )
