@@ -20,6 +20,7 @@ BUILT_IN_FOLDERS: Final = ("google/protobuf/", "google/type/", "confluent/")
 """Every registry has these Protobuf files."""
 _NAMED_SUBSCHEMAS: Final = ("properties", "patternProperties", "$defs", "definitions")
 _SUBSCHEMAS: Final = ("items", "prefixItems", "additionalProperties", "anyOf", "oneOf", "allOf")
+_DECIMAL_PATTERN_START: Final = "^(?!^[-+.]*$)[+-]?0*"
 
 
 def schema_of_model(model: Model, *, is_open: bool = False) -> Schema:
@@ -39,6 +40,9 @@ def schema_of_model(model: Model, *, is_open: bool = False) -> Schema:
         # msgspec ends a tuple in this way, which in the default draft forbids all items. `maxItems` is enough.
         if subschema.get("items") is False and "maxItems" in subschema:
             del subschema["items"]
+        # Only pydantic 2.12 and 2.13 give a Decimal this pattern, which would make an unchanged model incompatible.
+        if subschema.get("pattern", "").startswith(_DECIMAL_PATTERN_START):
+            del subschema["pattern"]
     return Schema(SchemaType.JSON, json.dumps(_with_root_in_place(document)))
 
 

@@ -108,7 +108,8 @@ def register_model(client: RegistryClient, subject: str, model: Model) -> int:
     try:
         return register(client, subject, Draft(schema))[-1].id
     except RegistryError as error:
-        if error.status != 409 or schema.type is not SchemaType.JSON:
+        # The registry names that policy for the changes that it would allow.
+        if error.status != 409 or '"LENIENT"' not in str(error):
             raise
         advice = f"To let a model gain and lose optional fields, run `klamm schemas config {subject} --lenient`."
         raise RegistryError(f"{error}\n{advice}", error.status, error.code) from None

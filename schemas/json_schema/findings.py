@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 _STEPS_MAX: Final = 300_000
 _FINDINGS_MAX: Final = 20
 _SHOWN_LENGTH_MAX: Final = 80
+_OR_LENIENT: Final = ', or set the subject\'s "compatibilityPolicy" to "LENIENT"'
 _BY_RULE: Final = ", which Confluent's rules refuse"
 
 
@@ -159,14 +160,15 @@ class Versions:
         problem = f"{change}, and {self.writer} allows a property of this name with any value"
         close = 'model_config = ConfigDict(extra="forbid")' if self._is_pydantic else '"additionalProperties": false'
         when = "from the first version on" if self._is_backward else "in all versions"
-        policy = "" if lenient else ', or set the subject\'s "compatibilityPolicy" to "LENIENT"'
+        policy = "" if lenient else _OR_LENIENT
         return Finding(problem, f"Use {close} {when}{policy}.", f".{name}")
 
-    def only_in_writer(self, name: str) -> Finding:
+    def only_in_writer(self, name: str, *, lenient: bool) -> Finding:
         """Reports a property that only the writer names, while the reader is closed."""
         change = "was removed" if self._is_backward else "is new"
-        remedy = "Keep it as an optional property." if self._is_backward else "Use the level BACKWARD to add it."
-        return Finding(f"{change}, and {self.reader} allows no other properties", remedy, f".{name}")
+        remedy = "Keep it as an optional property" if self._is_backward else "Use the level BACKWARD to add it"
+        policy = "" if lenient else _OR_LENIENT
+        return Finding(f"{change}, and {self.reader} allows no other properties", f"{remedy}{policy}.", f".{name}")
 
     def closed(self) -> Finding:
         """Reports that the writer is open, and the reader is not."""

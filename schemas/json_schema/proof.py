@@ -131,7 +131,7 @@ class Proof:
                 if findings and name not in declared and not written:
                     findings = [self._say.only_in_reader(name, lenient=True)]
                 elif findings and schema is NOTHING and name not in reader.get("properties", ()):
-                    findings = [self._say.only_in_writer(name)]
+                    findings = [self._say.only_in_writer(name, lenient=True)]
                 yield from findings
 
     def _other_properties(self, case: Case, reader: Node) -> Iterator[Finding]:

@@ -183,7 +183,7 @@ class Verdict:
             if findings and name not in written and written_property is ANYTHING:
                 findings = [self._say.only_in_reader(name, lenient=False)]
             elif findings and name not in read and other is NOTHING:
-                findings = [self._say.only_in_writer(name)]
+                findings = [self._say.only_in_writer(name, lenient=False)]
             yield from findings
         written_property, other = (node.get("additionalProperties", ANYTHING) for node in (writer, reader))
         if not self._is_lenient or not {written_property, other} & {ANYTHING, NOTHING}:

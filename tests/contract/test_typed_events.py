@@ -181,6 +181,15 @@ def test_a_model_can_gain_fields_and_lose_them_once_its_subject_is_lenient(klamm
     assert client.get("/subjects/orders-value/versions") == [1, 2, 3]
 
 
+@pytest.mark.parametrize("fields", [{"note": (int, 1)}, {"count": (int, ...)}])
+def test_lenient_is_not_advised_where_it_would_not_help(klamm: Kit, fields: Any) -> None:
+    write_version(order_with("note"))
+    changed = create_model("Order", __base__=order_with("note"), **fields)
+    with pytest.raises(SchemaRegistryError) as raised:
+        write(changed(address={"city": "Graz"}, count=1), value_type=changed, registry=Registry())
+    assert "lenient" not in str(raised.value).lower()
+
+
 def test_an_open_subject_stays_open(confluent: SchemaRegistryClient) -> None:
     open_schema = Schema(json.dumps(order_with("note").model_json_schema()), "JSON")
     schema_id = confluent.register_schema("orders-value", open_schema)
