@@ -9,7 +9,7 @@ from ..client.operations import reading
 from ..client.operations.record_range import END, START, RecordRange
 from ..client.structs import ConsumerRecord
 from .registry_client import RegistryClient, RegistryError, path_of
-from .resolver import Resolver
+from .resolver import Resolver, StraySchemaError
 from .sandbox import BlockingSandbox, Job
 from .wire_format import Part, SchemaId, subject_of, unframe
 
@@ -104,7 +104,7 @@ def _misfit(record: ConsumerRecord, part: Part, content: Content | None, needs_s
         if getattr(record, part) is None or not needs_schema:
             return None
         return Misfit(record.partition, record.offset, part, None, "it has no schema id, in a prefix or in a header")
-    if content.error is not None and content.error.status != 404:
+    if content.error is not None and not isinstance(content.error, StraySchemaError):
         raise content.error
     if not content.problem or (content.error is not None and not needs_schema):
         return None

@@ -24,9 +24,14 @@ LOOKUPS_MAX: Final = 100
 """In `LOOKUPS_S`. Records can name any id, and must not make their reader flood the registry."""
 LOOKUPS_S: Final = 10.0
 
+_SCHEMA_NOT_FOUND: Final = 40403
 _CONTEXT: Final = re.compile(r":\.[^:]*:")
 
 _Key = tuple[SchemaId, str | None]
+
+
+class StraySchemaError(RegistryError):
+    """A record is at fault: it names a schema that does not exist, or another subject's that the user may not read."""
 
 
 class Version(NamedTuple):
@@ -162,15 +167,17 @@ class Resolver:
     def schema(self, schema_id: SchemaId, subject: str | None = None) -> Schema:
         """Blocks. Each context has its own ids, and `subject`, such as "orders-value", says which is meant.
 
-        :raises RegistryError: there is none (status 404), or the registry does not answer. It is not asked for the same
-            id again for `RETRY_AFTER_S`.
+        After a failure, the registry is not asked for the same id again for `RETRY_AFTER_S`.
+
+        :raises StraySchemaError: there is none (status 404), or the user may read the subject but not this schema (403)
+        :raises RegistryError: the user may not read the subject, or the registry does not answer
         """
         if (cached := self.cached(schema_id, subject)) is not None:
             return cached
         key = _key(schema_id, subject)
         self._admit(key)
         try:
-            cached = get_schema(self._client, *key)
+            cached = _schema_of_record(self._client, schema_id, subject)
         except RegistryError as error:
             with self._lock:
                 self._failures[key] = self._now_s(), error.with_traceback(None)
@@ -198,6 +205,25 @@ class Resolver:
                 self._characters += _length(schema)
             while len(self._schemas) > CACHED_MAX or self._characters > CACHED_CHARACTERS_MAX:
                 self._characters -= _length(self._schemas.popitem(last=False)[1])
+
+
+def _schema_of_record(client: RegistryClient, schema_id: SchemaId, subject: str | None) -> Schema:
+    """Gets a schema, and decides whom to blame for a refusal. Any producer can name any id, and must stop no reader."""
+    try:
+        return get_schema(client, *_key(schema_id, subject))
+    except RegistryError as error:
+        if error.status == 403 and subject is not None:
+            _check_readable(client, subject)
+        elif error.code != _SCHEMA_NOT_FOUND:
+            raise
+        raise StraySchemaError(str(error), error.status, error.code) from None
+
+
+def _check_readable(client: RegistryClient, subject: str) -> None:
+    """Raises the registry's refusal if the user could not read a record with the subject's latest schema either."""
+    with expected_shape():
+        if latest := client.find(path_of("subjects", subject, "versions", "latest")):
+            get_schema(client, _number(latest["id"]), subject)
 
 
 def _context_of_id(client: RegistryClient, path: str, schema_id: SchemaId, subject: str | None) -> str:

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from http import HTTPStatus
-from typing import Final
 
-from ..schemas.registry_client import RegistryClient, RegistryError, expected_shape, path_of
-from ..schemas.resolver import Resolver
+from ..schemas.registry_client import RegistryClient, expected_shape, path_of
+from ..schemas.resolver import Resolver, StraySchemaError
 from ..schemas.schema import Schema
 from ..schemas.wire_format import Part, SchemaId, subject_of
-
-_SCHEMA_NOT_FOUND: Final = 40403
 
 
 class Subject:
@@ -49,18 +45,11 @@ class Subject:
         """Returns the schema that a record names, or None if there is none that the user may read."""
         try:
             return self._fetch(schema_id)
-        except RegistryError as error:
-            if error.status != HTTPStatus.FORBIDDEN:
-                raise
+        except StraySchemaError:
             self._schemas[schema_id] = None
             return None
 
     def _fetch(self, schema_id: SchemaId) -> Schema | None:
         if schema_id not in self._schemas and self._registry is not None:
-            try:
-                self._schemas[schema_id] = Resolver(self._registry).schema(schema_id, self.name)
-            except RegistryError as error:
-                if error.code != _SCHEMA_NOT_FOUND:
-                    raise
-                self._schemas[schema_id] = None
+            self._schemas[schema_id] = Resolver(self._registry).schema(schema_id, self.name)
         return self._schemas.get(schema_id)

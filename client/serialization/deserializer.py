@@ -30,7 +30,8 @@ class RecordDeserializer(RecordConversion):
             if self._for_value is not None and value is not None:
                 value = self._for_value.convert(value, record.topic, headers)
         except Exception as error:  # noqa: BLE001  # a user's function can raise anything
-            _raise_for(error, record, part)
+            cause = confluent.real_cause(error, f"{record.topic}-{part}")
+            _raise_for(cause, record, part)
         return self._completed(record, key, value)
 
     async def deserialize_async(self, record: ConsumerRecord) -> ConsumerRecord:
@@ -46,7 +47,8 @@ class RecordDeserializer(RecordConversion):
             if self._for_value is not None and value is not None:
                 value = await self._for_value.on_event_loop(value, record.topic, headers)
         except Exception as error:  # noqa: BLE001  # a user's function can raise anything
-            _raise_for(error, record, part)
+            cause = await confluent.real_cause_async(error, f"{record.topic}-{part}")
+            _raise_for(cause, record, part)
         return self._completed(record, key, value)
 
     def _completed(self, record: ConsumerRecord, key: Any, value: Any) -> ConsumerRecord:

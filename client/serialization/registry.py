@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from ...proto.errors import KafkaError, SchemaRegistryError, SchemaRegistryUnavailableError
 from .conversion import Conversion, Part
 from .models.model import Model
 
 SchemaSource = str | Mapping[str, Any] | os.PathLike[str]
-
-SCHEMA_NOT_FOUND: Final = 40403
-"""The one error code of a registry that is the fault of a record: it names a schema that does not exist."""
 
 
 @runtime_checkable

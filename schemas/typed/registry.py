@@ -14,12 +14,12 @@ from ...client.environment import REGISTRY_VARIABLE, registry_in_variable, regis
 from ...client.security import FILE_VARIABLE
 from ...client.serialization.conversion import Conversion
 from ...client.serialization.models.model import Model
-from ...client.serialization.registry import SCHEMA_NOT_FOUND, SchemaSource, registry_error
+from ...client.serialization.registry import SchemaSource, registry_error
 from ...proto.errors import KafkaConfigurationError
 from ..model_schema import schema_of_model
 from ..registry_client import RegistryClient, RegistryError, is_private, parse_urls
 from ..registry_login import with_login
-from ..resolver import Resolver, get_version
+from ..resolver import Resolver, StraySchemaError, get_version
 from ..rules import warn_reader
 from ..schema import Schema, SchemaType
 from ..sources import LATEST, schema_of
@@ -156,10 +156,8 @@ class Registry:
         with self._requests() as client:
             try:
                 schema = Resolver(client).schema(schema_id, subject)
-            except RegistryError as error:
-                if error.code == SCHEMA_NOT_FOUND:
-                    raise LookupError(str(error)) from None  # this makes it a bad record
-                raise
+            except StraySchemaError as error:
+                raise LookupError(str(error)) from None  # this makes it a bad record
             reader_schema = get_version(client, subject).schema if isinstance(choice, str) else choice
         if reader_schema is not None:  # the rules that upgrade older records belong to the newer version
             warn_reader(subject, reader_schema.rules)

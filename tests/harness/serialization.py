@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
@@ -34,15 +34,22 @@ def read_async(record: ConsumerRecord, **arguments: Any) -> ConsumerRecord:
 
 
 @contextmanager
-def canned_registry(status: int | None, body: str) -> Iterator[str]:
-    """Yields the URL of a server that always gives this response. Without a status, it hangs up instead."""
+def canned_registry(
+    status: int | None, body: str, by_path: Mapping[str, tuple[int, str]] | None = None
+) -> Iterator[str]:
+    """Yields the URL of a server that always gives this response. Without a status, it hangs up instead.
+
+    :param by_path: other statuses and bodies for some paths
+    """
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            if status is not None:
-                self.send_response_only(status)
+            path = self.path.partition("?")[0]
+            own_status, own_body = (by_path or {}).get(path, (status, body))
+            if own_status is not None:
+                self.send_response_only(own_status)
                 self.end_headers()
-                self.wfile.write(body.encode())
+                self.wfile.write(own_body.encode())
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))

@@ -20,6 +20,7 @@ from klamm.client import (
     SchemaRegistryUnavailableError,
     ShareConsumer,
 )
+from klamm.client.consume.config import consumer_config
 
 Read = Callable[..., ConsumerRecord]
 both_ways = pytest.mark.parametrize("read", [read, read_async])
@@ -125,3 +126,34 @@ def test_a_refusal_of_the_registry_names_the_record(read: Read) -> None:
     place = f"offset {record.offset} of {record.topic}-{record.partition}"
     with pytest.raises(SchemaRegistryError, match=f"{place}.*forbidden"):
         read(record, value_deserializer=refuse)
+
+
+@pytest.mark.job("schemas")
+@pytest.mark.parametrize("headers", [None, [("__value_schema_id", b"\1" * 17)]])
+@pytest.mark.parametrize(
+    ("subject_status", "expected"),
+    [(200, BadRecordError), (404, BadRecordError), (403, SchemaRegistryError), (503, SchemaRegistryUnavailableError)],
+)
+def test_an_id_that_is_refused_to_confluents_client_is_a_bad_record(
+    headers: Any, subject_status: int, expected: Any
+) -> None:
+    from confluent_kafka.schema_registry import AsyncSchemaRegistryClient, SchemaRegistryClient
+    from confluent_kafka.schema_registry.avro import AsyncAvroDeserializer, AvroDeserializer
+
+    record = raw_record(b"\0\0\0\0\1\6tea", headers=headers)
+    by_topic = {"subject.name.strategy.type": "TOPIC"}
+
+    async def read_with_async_client(settings: dict[str, Any]) -> None:
+        async with AsyncSchemaRegistryClient(settings) as client:
+            arguments = {"value_deserializer": await AsyncAvroDeserializer(client, conf=by_topic)}
+            await consumer_config(arguments).deserializer.deserialize_async(record)
+
+    with canned_registry(403, "{}", {"/subjects/orders-value/versions": (subject_status, "{}")}) as url:
+        settings = {"url": url, "max.retries": 0}
+        with SchemaRegistryClient(settings) as client:
+            deserializer = AvroDeserializer(client, conf=by_topic)
+            for function in (deserializer, lambda content: deserializer(content, None)):
+                with pytest.raises(expected):
+                    read(record, value_deserializer=function)
+        with pytest.raises(expected):
+            asyncio.run(read_with_async_client(settings))

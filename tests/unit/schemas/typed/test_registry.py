@@ -37,8 +37,30 @@ Renamed = create_model("Renamed", new=(int, Field(validation_alias=AliasChoices(
         (404, '{"error_code": 40403}', BadRecordError),
     ],
 )
-def test_only_an_unknown_id_is_the_fault_of_the_record(reader: Any, status: Any, body: str, expected: Any) -> None:
+def test_a_failure_of_the_registry_is_no_bad_record(reader: Any, status: Any, body: str, expected: Any) -> None:
     with canned_registry(status, body) as url, pytest.raises(expected):
+        reader(FRAMED, value_type=str, registry=Registry(url))
+
+
+@pytest.mark.parametrize("reader", [read, read_async])
+@pytest.mark.parametrize(
+    ("subject_status", "own_schema_status", "expected"),
+    [
+        (200, 200, BadRecordError),
+        (404, 404, BadRecordError),
+        (403, 403, SchemaRegistryError),
+        (200, 403, SchemaRegistryError),
+        (503, 200, SchemaRegistryUnavailableError),
+    ],
+)
+def test_a_refused_id_is_a_bad_record_unless_the_subject_is_refused_too(
+    reader: Any, subject_status: int, own_schema_status: int, expected: Any
+) -> None:
+    responses = {
+        "/subjects/orders-value/versions/latest": (subject_status, '{"id": 2}'),
+        "/schemas/ids/2": (own_schema_status, '{"schema": "{}"}'),
+    }
+    with canned_registry(403, "", responses) as url, pytest.raises(expected):
         reader(FRAMED, value_type=str, registry=Registry(url))
 
 
