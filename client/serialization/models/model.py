@@ -68,9 +68,9 @@ class Model(ABC):
         if sent == read:
             return
         start = Position(type(sent).__name__, self.places[0])
-        found = list(changes(sent, read, start))
-        refused = [change for change in found if not change.may_be_rounding]
-        if found and not refused:
+        differences = list(changes(sent, read, start))
+        refused = [change for change in differences if not change.may_be_rounding]
+        if differences and not refused:
             # A serializer that rounds leaves a rounded value alone. One that turns euros into cents does not.
             refused = list(changes(read, round_trip(read), start))
         if refused:

@@ -75,6 +75,19 @@ class Place:
         """True if the library would take any of several classes that happens to fit a record."""
         return len(self.classes) > 1 and not all(shape.is_discriminated for shape in self.classes)
 
+    @cached_property
+    def contains_plain_union(self) -> bool:
+        """True if it is a plain union, or has one at any depth."""
+        seen: set[Place] = set()
+        waiting: list[Place] = [self]
+        while waiting:
+            place = waiting.pop()
+            if place not in seen:
+                seen.add(place)
+                waiting += place.contents.values()
+                waiting += [inner for shape in place.classes for inner in shape.fields.values()]
+        return any(place.is_plain_union for place in seen)
+
     def item(self, index: int) -> Place:
         """Returns the place of an item, if this one holds a list or a tuple."""
         return self.contents.get(index) or self.contents.get(Every.ITEM, ANYTHING)

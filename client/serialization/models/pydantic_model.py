@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pydantic
@@ -11,7 +10,7 @@ from .model import DataModel, without_none
 from .places import places_of
 from .pydantic_shapes import PydanticShapes
 from .pydantic_survey import Survey
-from .unions import missing_tag, with_members_chosen
+from .unions import check_tags, missing_tag
 
 
 class PydanticModel(DataModel):
@@ -34,14 +33,14 @@ class PydanticModel(DataModel):
         self._serializer = self._adapter.serializer
         self.encode = self._to_json
         self.decode = self.from_json = self._adapter.validator.validate_json
-        if any(place.is_plain_union for place in self.places):
+        if self.places[0].contains_plain_union:
+            self._parse_json = pydantic.TypeAdapter(object).validator.validate_json  # faster than `json.loads`
             self.decode = self.from_json = self._from_json_with_tags
 
     def _from_json_with_tags(self, data: bytes) -> Any:
         self.check_json()
         value = self._adapter.validator.validate_json(data)
-        # If the tags have defaults, pydantic also accepts a record without one.
-        with_members_chosen(json.loads(data), self.places[0])
+        check_tags(self._parse_json(data), self.places[0])
         return value
 
     def check_json(self) -> None:

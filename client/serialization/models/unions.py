@@ -36,8 +36,29 @@ def missing_tag(places: Iterable[Place]) -> str | None:
     return None
 
 
+def check_tags(content: Any, place: Place) -> None:
+    """Checks that JSON has the tag of each union. If the tags have defaults, pydantic does not insist on them.
+
+    :raises ValueError: one is missing or unknown
+    """
+    if not place.contains_plain_union:
+        return
+    if isinstance(content, list):
+        for index, item in enumerate(content):
+            check_tags(item, place.item(index))
+    elif isinstance(content, dict):
+        shape = _class_without_name(NamedRecord(content, [], has_alternatives=False), place)
+        if shape is None:
+            for value in content.values():
+                check_tags(value, place.contents.get(Every.VALUE, ANYTHING))
+        else:
+            for name, inner in shape.fields.items():
+                if inner.contains_plain_union:
+                    check_tags(content.get(name), inner)
+
+
 def with_members_chosen(content: Any, place: Place) -> Any:
-    """Returns content that the type's library can read in only one way.
+    """Returns the content of an Avro record in a form that the type's library can read in only one way.
 
     A `NamedRecord` becomes an instance if its name chooses among several classes, and a dict otherwise.
 

@@ -146,9 +146,9 @@ def test_the_name_of_a_whole_avro_schema_chooses_the_class(reader_schema: Any) -
 
 
 def test_an_avro_record_with_another_name_is_found_by_its_alias_or_its_tag() -> None:
-    dropped = avro_record("shop.Dropped", id="int")
-    renamed = CANCELLED | {"aliases": ["Dropped"]}
-    content = ("shop.Dropped", {"id": 7})
+    dropped = avro_record("old.Dropped", id="int")
+    renamed = CANCELLED | {"aliases": ["old.Dropped"]}
+    content = ("old.Dropped", {"id": 7})
     assert read_avro(content, [PLACED, dropped], Placed | Cancelled, [PLACED, renamed]) == Cancelled(id=7)
     assert read_avro(content, [PLACED, dropped | {"aliases": ["Cancelled"]}], Placed | Cancelled) == Cancelled(id=7)
     flat = avro_record("Event", id="int", kind="string")
