@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Final, Generic, Literal, Protocol, get_args, get_type_hints
+from typing import Annotated, Any, Final, Generic, Literal, Protocol, TypeAlias, get_args, get_type_hints
 
 from typing_extensions import TypeForm
 
@@ -43,6 +43,16 @@ IsolationLevel = Literal["read_uncommitted", "read_committed"]
 AssignorChoice = str | Assignor | type[Assignor]
 Exceptions = type[Exception] | tuple[type[Exception], ...]
 
+MYPY: Final = False  # mypy takes this name as true
+if not MYPY:
+    TypeOrTypes: TypeAlias = TypeForm[V] | Mapping[str, TypeForm[V]]
+    """One type for all topics, or a type for each."""
+else:
+    # Where a TypeForm is part of a union, mypy reads `Order | None` as a type only if it fits before V is known.
+    # `Any` makes it fit, and inside a recursive alias it does not keep mypy from inferring V.
+    _AnyType: TypeAlias = "Any | list[_AnyType]"
+    TypeOrTypes: TypeAlias = TypeForm[V | _AnyType] | Mapping[str, TypeForm[V]]
+
 
 class CommonArguments(SecurityArguments, total=False):
     """The arguments that all clients have, and the only ones of `Admin` and `AsyncAdmin`."""
@@ -60,11 +70,11 @@ class CommonArguments(SecurityArguments, total=False):
 
 
 class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
-    value_type: Annotated[TypeForm[V] | Mapping[str, TypeForm[V]], Argument(None)]
+    value_type: Annotated[TypeOrTypes[V], Argument(None)]
     """The type of the values: a pydantic model, a dataclass, a msgspec Struct, a Protobuf message, or a union. Add
     `| None` to allow tombstones. A dict such as `{"invoices": Invoice, "mails": Mail}` gives each topic its own type.
     """
-    key_type: Annotated[TypeForm[K] | Mapping[str, TypeForm[K]], Argument(None)]
+    key_type: Annotated[TypeOrTypes[K], Argument(None)]
     """The same for keys. A `str`, an `int` or a `UUID` is written as plain text."""
     registry: Annotated[SchemaRegistry | None, Argument(None)]
     """A `klamm.schemas.Registry` for the schemas of these types. None: records are plain JSON or Protobuf."""

@@ -47,6 +47,8 @@ assert_type(next(Consumer("t", value_type=Duration)).value, Duration)
 assert_type(next(Consumer("t", value_type=Order | Line)).value, Order | Line)
 assert_type(next(tracing.Consumer("t", value_type=Line)).value, Line)
 assert_type(next(ShareConsumer("t", value_type=Refund)).value, Refund)
+assert_type(next(Consumer("t", value_type={"t": Order}, key_type=str | None)).key, str | None)
+assert_type(next(Consumer("t", value_type=list[Order] | None)).value, list[Order] | None)
 print(next(Consumer("t", value_type=Order | None)).value.item)  # wrong
 Consumer("t", value_type=Order, registry="http://localhost:8081")  # wrong
 
