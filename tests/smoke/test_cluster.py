@@ -80,7 +80,7 @@ def test_a_committed_transaction_is_read_and_an_aborted_one_is_not(settings: dic
             producer.send(topic, b"committed", partition=0)
             producer.send(topic, b"committed", partition=1)
     assert read(topic, 2, settings, isolation_level="read_committed") == [b"committed", b"committed"]
-    assert b"aborted" in read(topic, 3, settings)
+    assert b"aborted" in read(topic, 3, settings, isolation_level="read_uncommitted")
 
 
 def test_a_client_needs_its_password_and_a_right(cluster: LocalCluster, topic: str) -> None:

@@ -92,8 +92,8 @@ def test_ranges_end_at_markers_and_in_empty_partitions(run: Run, plain_cluster: 
             getattr(producer, f"{end}_transaction")()
     wait_until(lambda: json.loads(run(f"topics offsets {fresh_topic} --json"))[0]["log_end_offset"] == 6)
     for wanted, values in {":end": "a b", "1:4": "b", "3:99": "", "-1:end": "b", "-9:-1": "a"}.items():
-        assert run(f"consume {fresh_topic} --isolation-level read_committed -o {wanted}").split() == values.split()
-    assert run(f"consume {fresh_topic} -o -1 -e") == "x\n"
+        assert run(f"consume {fresh_topic} -o {wanted}").split() == values.split()
+    assert run(f"consume {fresh_topic} --isolation-level read_uncommitted -o -1 -e") == "x\n"
 
 
 def test_ranges_end_in_the_gaps_of_a_compacted_topic(klamm: Kit) -> None:

@@ -172,7 +172,8 @@ def test_clients_work_after_a_fork_if_those_of_the_parent_are_closed_or_unused(k
         unused_producer.send("mails", b"parent").add_errback(print)
     """)
     assert values(klamm) == [b"async"] * 3 + [b"child"] * 2 + [b"parent"] * 3
-    assert not ended.stderr
+    [warning] = ended.stderr.splitlines()
+    assert "no broker responds at 127.0.0.1:1:" in warning
 
 
 @needs_linux
