@@ -17,7 +17,7 @@ from ...client.serialization.models.model import Model
 from ...client.serialization.registry import SchemaSource, registry_error
 from ...proto.errors import KafkaConfigurationError
 from ..model_schema import schema_of_model
-from ..registry_client import RegistryClient, RegistryError, is_private, parse_urls
+from ..registry_client import RegistryClient, RegistryError, is_private, parse_urls, path_of
 from ..registry_login import with_login
 from ..resolver import Resolver, StraySchemaError, get_version
 from ..rules import warn_reader
@@ -158,6 +158,8 @@ class Registry:
                 schema = Resolver(client).schema(schema_id, subject)
             except StraySchemaError as error:
                 raise LookupError(str(error)) from None  # this makes it a bad record
+            if schema.type is SchemaType.JSON:
+                _check_json_topic(client, model, subject)
             reader_schema = get_version(client, subject).schema if isinstance(choice, str) else choice
         if reader_schema is not None:  # the rules that upgrade older records belong to the newer version
             warn_reader(subject, reader_schema.rules)
@@ -179,6 +181,16 @@ class Registry:
         with _configuration_errors("Registry"):
             settings = replace(with_login(self._url, self._profile_url, advice=_LOGIN_ADVICE), **self._settings)
             return RegistryClient(replace(settings, token=token, login_advice="") if token else settings)
+
+
+def _check_json_topic(client: RegistryClient, model: Model, subject: str) -> None:
+    """Refuses a type that cannot be read from JSON, if that is the topic's format and not only of a stray record."""
+    try:
+        model.check_json()
+    except TypeError as error:
+        latest = client.find(path_of("subjects", subject, "versions", "latest"))
+        if latest and latest.get("schemaType") == SchemaType.JSON.name:
+            raise KafkaConfigurationError(f"{subject}: {error}") from error
 
 
 def _schema_choice(model: Model, part: Part, source: SchemaSource | None) -> Schema | str | None:

@@ -38,6 +38,7 @@ from klamm.client import (
     AsyncShareConsumer,
     BadRecordError,
     Consumer,
+    KafkaConfigurationError,
     Producer,
     SchemaRegistryError,
     SchemaRegistryUnavailableError,
@@ -324,3 +325,19 @@ def test_a_registry_with_tls_and_a_login(klamm: Kit, monkeypatch: pytest.MonkeyP
         read(record, value_type=ModelOrder, registry=Registry())
     profile.write_text("\n".join([*lines, f"registry_url={klamm.registry_url}"]))
     assert read(record, value_type=ModelOrder, registry=Registry()).value == ORDER
+
+
+@pytest.mark.parametrize(("topic", "error"), [("placed", KafkaConfigurationError), ("stray", BadRecordError)])
+def test_a_union_without_a_tag_is_refused_only_for_a_topic_of_json(
+    klamm: Kit, topic: str, error: type[Exception]
+) -> None:
+    placed: Any = create_model("Placed", id=int, item=str)
+    cancelled: Any = create_model("Cancelled", id=int)
+    registry = Registry(klamm.registry_url)
+    with Producer(value_type=placed, registry=registry) as producer:
+        producer.send("placed", placed(id=7, item="tea"))
+    [record] = klamm.topic("placed").records()
+    klamm.topic("stray").seed([record.value])
+    consumer = Consumer(topic, value_type=placed | cancelled, registry=registry, auto_offset_reset="earliest")
+    with consumer, pytest.raises(error):
+        next(consumer)

@@ -31,7 +31,8 @@ def missing_tag(places: Iterable[Place]) -> str | None:
                 return (
                     f"in {place.path}, {first.name} and {second.name} have no tag, so in JSON one could be read as the "
                     f'other; give each a field such as `kind: Literal["{first.name.lower()}"]`, or if they are in '
-                    "different topics, pass a dict from topics to types"
+                    "different topics, pass a dict from topics to types. For existing records, use pydantic's "
+                    "Discriminator with a function"
                 )
     return None
 
