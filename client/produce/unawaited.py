@@ -19,24 +19,39 @@ _Send = Coroutine[Any, Any, Any]
 _Method = TypeVar("_Method", bound=Callable[..., _Send])
 
 
-class _HandlerCall(list[tuple[object, _Send]]):
-    """The sends of one call of a handler, each with its producer."""
+class _HandlerCall:
+    """Collects the sends of one call of a handler. A task that the handler starts inherits it, and can outlive it."""
 
-    has_ended = False  # a task that the handler has started inherits the context, and can live on
+    __slots__ = ("handler", "has_ended", "has_succeeded", "sends")
+
+    def __init__(self, handler: WatchedHandler) -> None:
+        self.handler = handler
+        self.has_ended = False
+        self.has_succeeded = False
+        self.sends: list[tuple[object, _Send]] = []
+
+    def add(self, producer: object, send: _Send) -> None:
+        if not self.has_ended:
+            self.sends.append((producer, send))
+        elif producer is self.handler.producer:
+            # The other tasks of a failed `gather` go on. That is no mistake, but they must not send during the retry.
+            self.handler.has_late_send |= self.has_succeeded
+            send.close()
+            raise IllegalStateError("this task cannot send any more, because the handler that started it has ended")
 
 
 _current_call: Final[ContextVar[_HandlerCall | None]] = ContextVar("klamm_handler_call", default=None)
 
 
 def must_be_awaited(method: _Method) -> _Method:
-    """Lets `call_handler` see the calls of a producer's async method."""
+    """Lets a `WatchedHandler` see the calls of a producer's async method."""
 
     @wraps(method)
     def noting(producer: object, /, *arguments: Any, **keywords: Any) -> _Send:
         send = method(producer, *arguments, **keywords)
         call = _current_call.get()
-        if call is not None and not call.has_ended:
-            call.append((producer, send))
+        if call is not None:
+            call.add(producer, send)
         return send
 
     # unittest.mock must still make an AsyncMock of it.
@@ -47,29 +62,54 @@ def must_be_awaited(method: _Method) -> _Method:
     return cast("_Method", noting)
 
 
-async def call_handler(handler: Callable[[Any], object], service_producer: object, record: object) -> None:
-    """Calls the handler, and awaits its result if that is possible.
+class WatchedHandler:
+    """The handler of an asyncio service, and the producer that was passed to `run`."""
 
-    :raises IllegalStateError: it has returned before a send of the service's producer had ended, or it has called
-        another producer's `send` which nothing runs
-    """
-    call = _HandlerCall()
-    token = _current_call.set(call)
-    try:
-        result = handler(record)
-        if inspect.isawaitable(result):
-            result = await result
-        # After `return producer.send(...)` in an async handler, nothing is sent until that is awaited too.
-        while inspect.iscoroutine(result):
-            result = await result
-    finally:
-        call.has_ended = True
-        _current_call.reset(token)
-    for producer, send in call:
-        if inspect.getcoroutinestate(send) == inspect.CORO_CLOSED:
-            continue
+    def __init__(self, function: Callable[[Any], object], producer: object) -> None:
+        self.producer = producer
+        self.has_late_send = False
+        self._function = function
+
+    async def call(self, record: object) -> None:
+        """Calls the handler, and awaits its result if that is possible.
+
+        :raises IllegalStateError: it has returned before a send of the service's producer had ended, or it has called
+            another producer's `send` which nothing runs
+        """
+        call = _HandlerCall(self)
+        token = _current_call.set(call)
+        try:
+            result = self._function(record)
+            if inspect.isawaitable(result):
+                result = await result
+            # After `return producer.send(...)` in an async handler, nothing is sent until that is awaited too.
+            while inspect.iscoroutine(result):
+                result = await result
+        except asyncio.CancelledError as error:
+            task = asyncio.current_task()
+            if task is None or task.cancelling():
+                raise
+            # Passing it on would end the service in silence, as if the program had cancelled it.
+            raise RuntimeError("the handler has awaited something that was cancelled") from error
+        finally:
+            call.has_ended = True
+            _current_call.reset(token)
+        call.has_succeeded = True
+        for producer, send in call.sends:
+            if inspect.getcoroutinestate(send) != inspect.CORO_CLOSED:
+                await self._check_unfinished(producer, send)
+
+    def check_no_late_send(self) -> None:
+        """Raises `IllegalStateError` if a task has used the service's producer after its handler had returned."""
+        if self.has_late_send:
+            raise IllegalStateError(
+                "a task has called send after the handler that started it had returned, so a record may have been "
+                "committed without its result; await all such tasks in the handler"
+            )
+
+    async def _check_unfinished(self, producer: object, send: _Send) -> None:
         await asyncio.sleep(0)  # lets it begin, if it was given to a task
-        if producer is service_producer or inspect.getcoroutinestate(send) == inspect.CORO_CREATED:
+        if producer is self.producer or inspect.getcoroutinestate(send) == inspect.CORO_CREATED:
             raise IllegalStateError(
                 "the handler has returned without awaiting a send, so its record is not committed; "
                 "write `await producer.send(...)`"

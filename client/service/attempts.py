@@ -12,7 +12,6 @@ from __future__ import annotations
 import logging
 import traceback
 from collections.abc import Callable, Generator, Sequence
-from functools import partial
 from typing import Any, Final
 
 from ...proto.dead_letter_headers import letter_headers
@@ -21,7 +20,7 @@ from ..consume.consumer_core import ConsumerCore
 from ..consume.group.offset_messages import Offsets
 from ..consume.group.rebalance import InUserCode
 from ..network.backoff import client_backoff
-from ..produce.unawaited import call_handler
+from ..produce.unawaited import WatchedHandler
 from ..structs import ConsumerRecord
 from .failures import TOO_LARGE, Fault, Suspect, Suspects, fault_of
 from .options import RunOptions
@@ -44,9 +43,8 @@ class Attempts:
         self._core = core
         self._clock = core.cluster.clock
         self._options = options
-        self._handler = options.handler
-        if options.is_async:
-            self._handler = partial(call_handler, options.handler, options.producer)
+        self.watched = WatchedHandler(options.handler, options.producer)
+        self._handler = self.watched.call if options.is_async else options.handler
         self._deserialize: Callable[[ConsumerRecord], object] | None = None
         if (deserializer := core.deserializer) is not None:
             self._deserialize = deserializer.deserialize_async if options.is_async else deserializer.deserialize

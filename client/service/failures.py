@@ -39,7 +39,21 @@ class Fault(Enum):
 
 
 def fault_of(error: BaseException) -> Fault:
-    """Returns what has caused an error. It looks inside errors in which a handler has wrapped those of a client."""
+    """Returns whose fault an error is."""
+    return _own_fault(cause_of(error)) or Fault.RECORD
+
+
+def cause_of(error: BaseException) -> BaseException:
+    """Returns the error of an outage or a wrong setup that a handler has wrapped in this one, or else this one."""
+    if _own_fault(error) is None:
+        causes = error.exceptions if isinstance(error, BaseExceptionGroup) else (error.__cause__,)
+        for cause in causes:
+            if cause is not None and cause is not error and fault_of(cause) is not Fault.RECORD:
+                return cause_of(cause)
+    return error
+
+
+def _own_fault(error: BaseException) -> Fault | None:
     if isinstance(error, _REFUSED_CONTENT):
         return Fault.RECORD
     if isinstance(error, errors.KafkaError):
@@ -48,11 +62,7 @@ def fault_of(error: BaseException) -> Fault:
         is_from_broker = isinstance(error, errors.ERROR_TABLE[error.error_code])
         if is_from_broker or isinstance(error, _WRONG_SETUP):
             return Fault.SETUP
-    causes = error.exceptions if isinstance(error, BaseExceptionGroup) else (error.__cause__,)
-    for cause in causes:
-        if cause is not None and cause is not error and (fault := fault_of(cause)) is not Fault.RECORD:
-            return fault
-    return Fault.RECORD
+    return None
 
 
 @dataclass(slots=True)

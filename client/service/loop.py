@@ -34,7 +34,7 @@ from ..structs import ConsumerRecord
 from .attempts import Attempts
 from .backlog import Backlog
 from .commits import PlainCommits, TransactionalCommits
-from .failures import Fault, Suspect, fault_of
+from .failures import Fault, Suspect, cause_of, fault_of
 from .options import RunOptions
 from .round import Round
 from .watchdog import CHECK_INTERVAL_MS, STOP_TIMEOUT_S, Watchdog
@@ -97,8 +97,7 @@ class ServiceLoop:
             except Exception as error:
                 if fault_of(error) is not Fault.OUTAGE:
                     raise
-                reason = repr(error) if isinstance(error, KafkaError) else type(error).__name__
-                logger.warning("service_interrupted group=%s error=%s", self._group.member.group_id, reason)
+                logger.warning("service_interrupted group=%s error=%r", self._group.member.group_id, cause_of(error))
                 yield from self._pause_until(self._clock.monotonic_ms() + self._outages.next_ms())
             self._commits.rewind()
 
@@ -162,6 +161,7 @@ class ServiceLoop:
     # --- polls and rounds -----------------------------------------------------------------------------------------
 
     def _handle_one_poll(self) -> Steps:
+        self._attempts.watched.check_no_late_send()
         yield self._wait_for(self._commits.prepare)
         if self._must_stop:
             return
@@ -253,7 +253,7 @@ class ServiceLoop:
         """Gives each record a task, and returns when all have ended."""
         running: set[asyncio.Task[None]] = set()
         ended: asyncio.Queue[asyncio.Task[None]] = asyncio.Queue()
-        # A TaskGroup would ignore a handler that raises CancelledError, and its record would be repeated for ever.
+        # A TaskGroup would not pass on the cancellation of one of its tasks.
         try:
             while True:
                 while (record := work.next_record()) is not None:
@@ -306,7 +306,9 @@ class ServiceLoop:
         backlog = self._backlog
         self._unfinished_round = None
         self._show_life()
+        await asyncio.sleep(0)  # a task that the last handler has left behind shows itself before the commit
         send_failure = await self._commits.flush()
+        self._attempts.watched.check_no_late_send()
         committable = backlog.committable(work.handled)
         records = list(chain.from_iterable(committable.values()))
         has_other_results = bool(work.failures) or len(records) < len(work.handled)

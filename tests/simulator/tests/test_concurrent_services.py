@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from random import Random
 
 import pytest
-from klamm.client import BadRecordError, RetriableError
+from klamm.client import BadRecordError, IllegalStateError, RetriableError
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 
 pytestmark = pytest.mark.job("sdk")
@@ -226,5 +226,56 @@ def test_successes_from_before_an_outage_permit_no_further_letters(
         with pytest.raises(ConnectionError) if is_outage else nullcontext():
             await service.stop_at(30)
         assert len(await shop.dead_offsets()) == (2 if is_outage else 6)
+
+    play(story)
+
+
+@pytest.mark.parametrize("concurrency", [1, 50])
+def test_awaiting_something_cancelled_is_a_failed_attempt(concurrency: int) -> None:
+    async def story(shop: Shop) -> None:
+        cancelled = asyncio.get_running_loop().create_future()
+        cancelled.cancel()
+        await shop.order([0])
+        service = await shop.service("billing-1")
+        service.start(lambda _: cancelled, concurrency=concurrency)
+        await service.stop_at(1)
+        assert await shop.dead_offsets() == [0]
+
+    play(story)
+
+
+@in_both_modes
+def test_a_task_that_sends_after_its_handler_ends_the_service(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        async def publish() -> None:
+            await service.producer.send("invoices", b"0")
+
+        tasks = []
+        await shop.order([0])
+        service = await shop.service(transactional_id)
+        with pytest.raises(IllegalStateError):
+            await service.run(lambda _: tasks.append(asyncio.create_task(publish())))
+        assert isinstance(tasks[0].exception(), IllegalStateError)
+        assert await shop.committed() == 0
+
+    play(story)
+
+
+def test_a_task_of_a_failed_attempt_adds_no_result_to_the_retry() -> None:
+    async def story(shop: Shop) -> None:
+        async def publish() -> None:
+            await asyncio.sleep(1)
+            await service.producer.send("invoices", b"0")
+
+        async def fail_once() -> None:
+            shop.calls.append(0)
+            if len(shop.calls) == 1:
+                raise LookupError
+
+        await shop.order([0])
+        service = await shop.service("billing-1")
+        service.run(lambda _: asyncio.gather(publish(), fail_once()))
+        await service.stop_at(1)
+        assert await shop.invoices() == [0]
 
     play(story)

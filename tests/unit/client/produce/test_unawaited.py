@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 from klamm.client import AsyncProducer, IllegalStateError
-from klamm.client.produce.unawaited import call_handler, must_be_awaited
+from klamm.client.produce.unawaited import WatchedHandler, must_be_awaited
 
 
 class SlowProducer:
@@ -34,8 +34,9 @@ def test_only_another_producer_may_send_in_the_background(
     async def serve() -> None:
         producer = SlowProducer()
         sends = []
+        handler = WatchedHandler(lambda _: sends.append(start(producer.send())), belongs_to_service and producer)
         with pytest.raises(IllegalStateError) if is_refused else nullcontext():
-            await call_handler(lambda _: sends.append(start(producer.send())), belongs_to_service and producer, None)
+            await handler.call(None)
         await sends[0]
 
     asyncio.run(serve())
