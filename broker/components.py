@@ -422,7 +422,7 @@ class BrokerComponents:
         grpc = self.service.memory
         watch = self.connections
         budgets: list[Budget[Any]] = [grpc.responses, grpc.large.budget, grpc.calls, grpc.requests, grpc.unprepared]
-        budgets += watch.arriving, watch.places, self.share_manager.sessions
+        budgets += grpc.fetch_partitions, watch.arriving, watch.places, self.share_manager.sessions
         budgets += context.fetch_sessions.budget, context.share_sessions.budget, self.movers.memory
         budgets += *self.groups.budgets, *self.transactions.coordinator.budgets, self.share_manager.places
         if (kafka := self._kafka) is not None:

@@ -36,6 +36,11 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
                 )
+        self.FetchStream = channel.stream_stream(
+                '/klamm.v1.Broker/FetchStream',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
+                )
         self.DigestReplica = channel.unary_unary(
                 '/klamm.v1.Broker/DigestReplica',
                 request_serializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaRequest.SerializeToString,
@@ -383,6 +388,17 @@ class BrokerServicer(object):
 
     def Fetch(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchStream(self, request_iterator, context):
+        """Fetches for a consumer that keeps reading. The broker remembers each partition that a request has named, until a response
+        has records, an error or a divergence for it. The consumer names it again when it has room for more. Other partitions are
+        in a response only if their offsets are new to the consumer. Each request gets one response, in order. If a request is
+        waiting for records when the next one arrives, its response is empty, and the next one takes over its deadline.
+        The stream ends with the login, and when the broker stops.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -812,6 +828,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.SerializeToString,
             ),
+            'FetchStream': grpc.stream_stream_rpc_method_handler(
+                    servicer.FetchStream,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.FetchRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.FetchResponse.SerializeToString,
+            ),
             'DigestReplica': grpc.unary_unary_rpc_method_handler(
                     servicer.DigestReplica,
                     request_deserializer=klamm_dot_proto_dot_digest__pb2.DigestReplicaRequest.FromString,
@@ -1200,6 +1221,23 @@ class Broker(object):
             timeout=None,
             metadata=None):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/Fetch',
+            klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def FetchStream(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(request_iterator, target, '/klamm.v1.Broker/FetchStream',
             klamm_dot_proto_dot_broker__pb2.FetchRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.FetchResponse.FromString,
             options, channel_credentials,

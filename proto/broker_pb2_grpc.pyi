@@ -50,6 +50,13 @@ class BrokerStub:
     "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _grpc.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]
+    FetchStream: _grpc.StreamStreamMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]
+    """Fetches for a consumer that keeps reading. The broker remembers each partition that a request has named, until a response
+    has records, an error or a divergence for it. The consumer names it again when it has room for more. Other partitions are
+    in a response only if their offsets are new to the consumer. Each request gets one response, in order. If a request is
+    waiting for records when the next one arrives, its response is empty, and the next one takes over its deadline.
+    The stream ends with the login, and when the broker stops.
+    """
     DigestReplica: _grpc.UnaryUnaryMultiCallable[_digest_pb2.DigestReplicaRequest, _digest_pb2.DigestReplicaResponse]
     """Any replica reads and checks a part of its log, and returns digests of it."""
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]
@@ -157,6 +164,13 @@ class BrokerAsyncStub(BrokerStub):
     "klamm-accepted". From then on, it tells the end of the login by a response.
     """
     Fetch: _aio.UnaryUnaryMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]  # type: ignore[assignment]
+    FetchStream: _aio.StreamStreamMultiCallable[_broker_pb2.FetchRequest, _broker_pb2.FetchResponse]  # type: ignore[assignment]
+    """Fetches for a consumer that keeps reading. The broker remembers each partition that a request has named, until a response
+    has records, an error or a divergence for it. The consumer names it again when it has room for more. Other partitions are
+    in a response only if their offsets are new to the consumer. Each request gets one response, in order. If a request is
+    waiting for records when the next one arrives, its response is empty, and the next one takes over its deadline.
+    The stream ends with the login, and when the broker stops.
+    """
     DigestReplica: _aio.UnaryUnaryMultiCallable[_digest_pb2.DigestReplicaRequest, _digest_pb2.DigestReplicaResponse]  # type: ignore[assignment]
     """Any replica reads and checks a part of its log, and returns digests of it."""
     ListOffsets: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListOffsetsRequest, _broker_pb2.ListOffsetsResponse]  # type: ignore[assignment]
@@ -285,6 +299,19 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.FetchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.FetchResponse, _abc.Awaitable[_broker_pb2.FetchResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def FetchStream(
+        self,
+        request_iterator: _MaybeAsyncIterator[_broker_pb2.FetchRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_broker_pb2.FetchResponse], _abc.AsyncIterator[_broker_pb2.FetchResponse]]:
+        """Fetches for a consumer that keeps reading. The broker remembers each partition that a request has named, until a response
+        has records, an error or a divergence for it. The consumer names it again when it has room for more. Other partitions are
+        in a response only if their offsets are new to the consumer. Each request gets one response, in order. If a request is
+        waiting for records when the next one arrives, its response is empty, and the next one takes over its deadline.
+        The stream ends with the login, and when the broker stops.
+        """
 
     @_abc_1.abstractmethod
     def DigestReplica(

@@ -41,6 +41,7 @@ from ..replication.transactions.verification import ProducerTransaction
 
 if TYPE_CHECKING:
     from ..log.producers.producer_entry import ProducerEntry
+    from ..replication.fetch_positions import FetchPositions
     from ..replication.replica_manager import ReplicaManager
     from .client import Client
     from .client_watch import ClientWatch
@@ -234,12 +235,18 @@ class ClientPartitions:
         allowed = fetch.replace(partitions=readable, first=first, caught_up=None)  # the places have changed
         return with_refused(self._replicas.reader.read(allowed, self.owner, self.requester), refused)
 
-    def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
+    def wait_for_records(
+        self, fetch: Fetch, outcomes: Sequence[FetchOutcome], positions: FetchPositions | None = None
+    ) -> asyncio.Future[None] | None:
         """Returns None if the outcomes of `read` can be sent at once.
 
         Otherwise it returns a future, which is done when it is time to `read` again.
         """
-        return self._replicas.reader.wait_for_records(fetch, outcomes)
+        return self._replicas.reader.wait_for_records(fetch, outcomes, positions)
+
+    def new_positions(self) -> FetchPositions:
+        """Returns the state for a new fetch stream."""
+        return self._replicas.reader.new_positions()
 
     def may_read(self, topic: str) -> bool:
         if not self._are_checked() or topic in self._readable:

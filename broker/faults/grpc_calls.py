@@ -12,10 +12,11 @@ from ...faults.seen_request import SeenRequest
 from ...proto import broker_pb2
 from ...proto.errors import ErrorCode
 from ..access.partitions import with_refused
+from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import ProduceOutcome
 from ..rpc.service import Append
 from .grpc_context import EndedCall
-from .grpc_messages import GrpcApi, add_refused, described, fail, fail_entries, request_fields, without
+from .grpc_messages import APIS, GrpcApi, add_refused, described, fail, fail_entries, request_fields, without
 from .seen_parts import produced, seen_batch
 
 Outcomes = Sequence[ProduceOutcome]
@@ -102,6 +103,25 @@ class UnaryCall:
         if isinstance(response, EndedCall):
             return replace(request, error=response.error.name)
         return described(self._api, request, response)
+
+
+class StreamedFetchCall(UnaryCall):
+    """A request of a fetch stream. Faults and the timeline see it with all partitions that the stream waits for."""
+
+    def __init__(
+        self, request: broker_pb2.FetchRequest, positions: FetchPositions, handle: Callable[[Any], Awaitable[Any]]
+    ) -> None:
+        complete = without(APIS["Fetch"], request, lambda *_: True)
+        for wanted in positions.wanted.values():
+            complete.partitions.add(topic=wanted.topic, partition=wanted.partition, fetch_offset=wanted.fetch_offset)
+        super().__init__(APIS["Fetch"], complete, handle)
+        self._positions = positions
+
+    async def refuse(self, rule: FaultRule) -> Any:
+        for partition in tuple(self._positions.wanted):
+            if rule.fails(*partition):
+                self._positions.forget(partition)  # as after a real error
+        return await super().refuse(rule)
 
 
 def _with_metadata_error(response: broker_pb2.MetadataResponse, rule: FaultRule) -> broker_pb2.MetadataResponse:

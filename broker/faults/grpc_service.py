@@ -1,6 +1,6 @@
 """The gRPC service of a test cluster: each request goes through the agent on its way to the real method.
 
-Where a fault closes a connection of Kafka's protocol, it ends the call or the produce stream here, with the status that
+Where a fault closes a connection of Kafka's protocol, it ends the call or the stream here, with the status that
 gRPC gives for a broken connection. The other calls on the connection go on.
 """
 
@@ -28,9 +28,10 @@ from ...transport.ended_calls import end_call
 from ..access.view import ClientView
 from ..replication.partition_request import ProduceOutcome
 from ..rpc.errors import Context
+from ..rpc.fetch_stream import FetchStream
 from ..rpc.peer import client_id, peer_address
 from ..rpc.service import Append, BrokerService, produce_of
-from .grpc_calls import Outcomes, ProduceCall, UnaryCall
+from .grpc_calls import Outcomes, ProduceCall, StreamedFetchCall, UnaryCall
 from .grpc_context import DetachedContext, EndedCall
 from .grpc_messages import APIS, GrpcApi
 from .plain_calls import AcknowledgeCall, WholeCall
@@ -61,15 +62,29 @@ class ServiceWithFaults(BrokerService):
             client = None if api.name == "SaslAuthenticate" else self._parts.seen_by(context)
             detached = DetachedContext(context)
             call = UnaryCall(api, request, lambda passed_on: method(passed_on, detached))
-            try:
-                response = await self.serve(self._agent.stream(), api.name, call, client, context)
-            except ConnectionCutError:
-                await cut(context)
-            if isinstance(response, EndedCall):
-                await end_call(context, response.status, response.message, response.metadata)
-            return response
+            return await self._respond(api.name, call, client, context)
 
         return serve
+
+    async def _fetch_on(
+        self, stream: FetchStream, client: ClientView, context: Context, request: broker_pb2.FetchRequest, /
+    ) -> broker_pb2.FetchResponse:
+        fetch = partial(super()._fetch_on, stream, client, context)
+        if self.ignores(context):
+            return await fetch(request)
+        call = StreamedFetchCall(request, stream.positions, fetch)
+        response: broker_pb2.FetchResponse = await self._respond("Fetch", call, client, context)
+        return response
+
+    async def _respond(self, api: str, call: UnaryCall, client: ClientView | None, context: Context) -> Any:
+        """Returns the response under the faults, or ends the call."""
+        try:
+            response = await self.serve(self._agent.stream(), api, call, client, context)
+        except ConnectionCutError:
+            await cut(context)
+        if isinstance(response, EndedCall):
+            await end_call(context, response.status, response.message, response.metadata)
+        return response
 
     def serve(
         self, stream: Stream, api: str, call: _Call, client: ClientView | None, context: Context, **more: Any

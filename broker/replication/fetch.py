@@ -23,9 +23,10 @@ from ..bucket.store import NO_BUCKET, BucketError
 from ..log.consumer_read import read_for_consumer
 from ..log.errors import LargeBatchError
 from .deadline_timer import DeadlineTimer
+from .fetch_positions import FetchPositions
 from .large_responses import LargeResponses
 from .partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
-from .purgatory import WaitingFetch
+from .purgatory import FetchQueue, WaitingFetch
 
 if TYPE_CHECKING:
     from ..log.partition_log import PartitionLog
@@ -47,6 +48,7 @@ class Reader:
     ) -> None:
         """Creates the reader. See `ReplicaManager` for `in_touch`."""
         self._partitions = partitions
+        self._clock = clock
         self._in_touch = in_touch
         self._timer: DeadlineTimer[WaitingFetch] = DeadlineTimer(clock, WaitingFetch.finish)
         self._large_responses = large_responses
@@ -55,10 +57,25 @@ class Reader:
         """Answers all waiting requests."""
         self._timer.close()
 
-    def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
+    def new_positions(self) -> FetchPositions:
+        """Returns the state for a new fetch stream."""
+        return FetchPositions(self._clock, self.queue_of)
+
+    def queue_of(self, request: PartitionFetch, read_committed: bool) -> FetchQueue | None:
+        """Returns where a fetch waits for the records of a partition, or None if this broker has no replica of it."""
+        partition = self._partitions.get(request.topic, request.partition)
+        if partition is None:
+            return None
+        return partition.stable_fetches if read_committed else partition.fetches
+
+    def wait_for_records(
+        self, fetch: Fetch, outcomes: Sequence[FetchOutcome], positions: FetchPositions | None = None
+    ) -> asyncio.Future[None] | None:
         """Returns a future for the fetch to wait for, or None if `outcomes` can be sent at once.
 
         Otherwise a future that is done when it is time to read again.
+
+        :param positions: those of the fetch's stream, whose idle partitions it also waits for
         """
         size_bytes = 0
         is_downloading = False
@@ -72,7 +89,8 @@ class Reader:
         if not size_bytes and is_downloading:
             wait_ms = max(wait_ms, _DOWNLOAD_WAIT_MS_MIN)
             min_bytes = max(min_bytes, 1)
-        if size_bytes >= min_bytes or wait_ms <= 0 or not outcomes:
+        has_partitions = bool(outcomes) or (positions is not None and bool(positions.wanted))
+        if size_bytes >= min_bytes or wait_ms <= 0 or not has_partitions:
             return None
         if size_bytes:
             if any(outcome.stops_short for outcome in outcomes):
@@ -92,6 +110,8 @@ class Reader:
             waiting.finish()
 
         future.add_done_callback(end)
+        if positions is not None:
+            positions.wait_with(waiting)
         return future
 
     def _wait_on_partitions(self, waiting: WaitingFetch, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> None:

@@ -32,6 +32,8 @@ UNREAD_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
 """A connection may have this much and one more response with records unread."""
 COPIES: Final = 3
 """gRPC keeps about this many of each response."""
+FETCH_PARTITIONS_MAX: Final = 200_000
+_FETCH_PARTITION_BYTES: Final = 1600
 _CALL_BYTES: Final = 30 * 1024
 _LOOK_SECONDS: Final = 0.05
 
@@ -44,6 +46,7 @@ class GrpcMemory:
         self.responses: Final = responses or UnsentResponses()
         self.calls: Final = Budget("grpc_calls", CALLS_MAX, close=GrpcConnection.abort)
         self.requests: Final = Budget("grpc_requests", REQUEST_BYTES_MAX, close=GrpcConnection.abort)
+        self.fetch_partitions: Final = Budget("grpc_fetch_partitions", FETCH_PARTITIONS_MAX, close=GrpcConnection.abort)
         self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * UNPREPARED_BYTES_MAX)
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
         self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
@@ -55,7 +58,8 @@ class GrpcMemory:
     def counted_bytes(self) -> int:
         """About how much memory these budgets account for."""
         responses = self.responses.total + self.large.budget.total
-        return responses + 2 * self.requests.total + self.unprepared.total + _CALL_BYTES * self.calls.total
+        calls = _CALL_BYTES * self.calls.total + _FETCH_PARTITION_BYTES * self.fetch_partitions.total
+        return responses + 2 * self.requests.total + self.unprepared.total + calls
 
     def of(self, peer: str) -> GrpcConnection:
         """Returns the connection that gRPC calls `peer`."""

@@ -98,5 +98,6 @@ def _stream(behaviour: Callable[..., Any], parse: _Parse) -> Callable[..., Async
         async with aclosing(behaviour(parsed(requests, context), context)) as responses:
             async for response in responses:
                 yield response
+                del response  # an idle stream must not keep it
 
     return guarded

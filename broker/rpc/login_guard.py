@@ -189,6 +189,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
                     # No time-out around `yield`, where gRPC sends: if that is cancelled, the client never hears of it.
                     while (response := await _next_in_time(call, grace_s, responses)) is not None:
                         yield response
+                        del response  # an idle stream must not keep it
             except LoginError:
                 await end_call(context, grpc.StatusCode.UNAVAILABLE, _HAS_ENDED)
             if call is not None and (asyncio.get_running_loop().time() >= call.ends_s or call.has_ended()):

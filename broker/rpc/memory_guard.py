@@ -29,6 +29,7 @@ _MESSAGE_OVERHEAD_BYTES: Final = 192
 _BYTES_PER_OVERHEAD_BYTE: Final = 256
 """What a socket receives besides messages: headers, the frames of HTTP/2 and TLS, and the updates of windows."""
 _PRODUCE_STREAM: Final = "/klamm.v1.Broker/ProduceStream"
+_FETCH_STREAM: Final = "/klamm.v1.Broker/FetchStream"
 _OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Replication/")
 """In a cluster without security, other brokers call these at the port for clients. They are never refused."""
 _COMPRESSED: Final = (b"\x1f", b"\x78")
@@ -44,6 +45,7 @@ class _Method(NamedTuple):
     is_generator: bool
     is_limited: bool
     keeps_requests: bool  # until the call ends; otherwise each only until the next is read
+    keeps_responses: bool  # each until the next one; otherwise only until it is sent
 
 
 class MemoryGuard(grpc.aio.ServerInterceptor):
@@ -67,7 +69,8 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
             behaviour = handler.unary_unary or handler.stream_unary or handler.unary_stream or handler.stream_stream
             is_generator = inspect.isasyncgenfunction(behaviour)
             is_limited = not name.startswith(_OF_NODES)
-            method = _Method(handler, behaviour, is_generator, is_limited, name != _PRODUCE_STREAM)
+            keeps_responses = handler.response_streaming and name != _FETCH_STREAM
+            method = _Method(handler, behaviour, is_generator, is_limited, name != _PRODUCE_STREAM, keeps_responses)
             self._methods[name] = method
         call = _Call(self._memory, method)
         if method.handler.response_streaming:
@@ -110,6 +113,9 @@ class _Call:
                 return await method.behaviour(request, context)
             async for response in method.behaviour(request, context):
                 await context.write(response)
+                del response  # an idle stream must not keep it
+                if not method.keeps_responses:
+                    self._release_response()
         except (InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError) as error:
             await abort_with(context, error)
 
@@ -180,13 +186,13 @@ class _Call:
         return data if deserialize is None else deserialize(data)
 
     def encode(self, response: Any) -> bytes:
-        """Counts a response until the next one, because gRPC keeps it for so long."""
+        """Serializes a response, and counts it in place of the one before."""
         handler = self._method.handler
         data: bytes = response if handler.response_serializer is None else handler.response_serializer(response)
         size = len(data)
         self._connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
         if (size > SMALL_BYTES_MAX or self._response_bytes) and self._method.is_limited and not self._has_ended:
-            counted = min(size, USUAL_BATCH_BYTES_MAX) * (1 if handler.response_streaming else COPIES - 1)
+            counted = min(size, USUAL_BATCH_BYTES_MAX) * (1 if self._method.keeps_responses else COPIES - 1)
             self._connection.count_unsent(counted - self._response_bytes)
             self._response_bytes = counted
         return data
@@ -195,10 +201,14 @@ class _Call:
         self._memory.requests.add(self._connection, self._connection.user, -self._request_bytes)
         self._request_bytes = 0
 
+    def _release_response(self) -> None:
+        if self._response_bytes:
+            self._connection.count_unsent(-self._response_bytes)
+            self._response_bytes = 0
+
     def _end(self, _: object) -> None:
         self._has_ended = True
         self._memory.calls.add(self._connection, self._connection.user, -1)
         if self._request_bytes:
             self._release_request()
-        if self._response_bytes:
-            self._connection.count_unsent(-self._response_bytes)
+        self._release_response()

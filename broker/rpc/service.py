@@ -22,19 +22,18 @@ from ...proto.identifiers import (
     GRPC_MESSAGE_BYTES_MAX,
     NONE_ID,
     PARTITIONS_PER_REQUEST_MAX,
-    LeaderEpoch,
-    Offset,
     TopicPartition,
     optional_topic_id,
 )
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings
 from ..access.denials import DENIALS_MAX
-from ..access.partitions import ClientPartitions, limit_wait
+from ..access.partitions import NOT_READABLE, ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
 from ..membership.producer_ids import ProducerIds
+from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import (
     EARLIEST_LOCAL_TIMESTAMP,
     FetchOutcome,
@@ -57,6 +56,8 @@ from .clients import ServedParts
 from .copies import CopyCalls
 from .description import leader_hint
 from .errors import Context, abort, check_count
+from .fetch_stream import FetchStream as ServedFetchStream
+from .fetch_stream import fetch_of, optional_epoch
 from .large_batches import LargeBatches, size_of
 from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
@@ -79,16 +80,12 @@ _ALLOWED_ACKS: Final = (-1, 0, 1)
 Append = Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]]
 
 
-def _leader_epoch(number: int) -> LeaderEpoch | None:
-    return None if number < 0 else LeaderEpoch(number)
-
-
 def produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduce:
     return PartitionProduce(
         topic=partition.topic,
         topic_id=optional_topic_id(partition.topic_id),
         partition=partition.partition,
-        current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
+        current_leader_epoch=optional_epoch(partition.current_leader_epoch),
         records=partition.records,
     )
 
@@ -113,23 +110,14 @@ def _produce_error_text(client: ClientView, error: ErrorCode, topic: str, transa
     return client.rights.needs(Operation.WRITE, ResourceType.TOPIC, topic if may_write_target else target)
 
 
-def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
-    partitions = [
-        PartitionFetch(
-            topic=partition.topic,
-            topic_id=optional_topic_id(partition.topic_id),
-            partition=partition.partition,
-            current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
-            fetch_offset=Offset(partition.fetch_offset),
-            partition_max_bytes=max(0, partition.partition_max_bytes),
-            last_fetched_epoch=_leader_epoch(partition.last_fetched_epoch),
-        )
-        for partition in request.partitions
-    ]
+def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int, positions: FetchPositions | None) -> ReplicaFetch:
+    wait_ms = limit_wait(request.max_wait_ms)
+    min_bytes = max(0, request.min_bytes)
     read_committed = request.isolation_level == broker_pb2.READ_COMMITTED
-    return ReplicaFetch(
-        partitions, limit_wait(request.max_wait_ms), max(0, request.min_bytes), max_bytes, read_committed
-    )
+    if positions is not None:
+        return positions.begin(wait_ms, min_bytes, max_bytes, read_committed)
+    partitions = [fetch_of(partition) for partition in request.partitions]
+    return ReplicaFetch(partitions, wait_ms, min_bytes, max_bytes, read_committed)
 
 
 class BrokerService(
@@ -169,13 +157,15 @@ class BrokerService(
         self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()
-        self._produce_streams: dict[ProduceStream, None] = {}  # a shutdown ends the oldest first
+        self._streams: dict[ProduceStream | ServedFetchStream, None] = {}  # a shutdown ends the oldest first
+        self._stopping = asyncio.Event()
 
     def share_state_of(self, first: BrokerService) -> None:
         """Makes this the service of a further listener. The limits, lists and shutdown of `first` then cover both."""
         self._parts = replace(self._parts, callers=first.parts.callers)
         self._large_batches = first._large_batches
-        self._produce_streams = first._produce_streams
+        self._streams = first._streams
+        self._stopping = first._stopping
 
     @property
     def parts(self) -> ServedParts:
@@ -186,8 +176,9 @@ class BrokerService(
         return self._memory or GrpcMemory(self._parts.replica_manager.large_responses)
 
     async def shutdown(self) -> None:
-        """Ends the produce streams. Clients keep them open, so a shutdown would wait for them forever."""
-        for stream in tuple(self._produce_streams):
+        """Ends the produce and fetch streams. Clients keep them open, so a shutdown would wait for them forever."""
+        self._stopping.set()
+        for stream in tuple(self._streams):
             stream.end()
 
     def entries_max(self, context: Context) -> int:
@@ -230,11 +221,11 @@ class BrokerService(
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
             count_unsent=connection.count_unsent,
         )
-        self._produce_streams[stream] = None
+        self._streams[stream] = None
         reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="produce-stream-reader")
 
         def close(_: object = None) -> None:
-            self._produce_streams.pop(stream, None)
+            self._streams.pop(stream, None)
             reader.cancel()
             stream.close()
 
@@ -363,23 +354,76 @@ class BrokerService(
             await abort(
                 context, ErrorCode.INVALID_REQUEST, f"a request may name {PARTITIONS_PER_REQUEST_MAX} partitions"
             )
-        client = self._parts.seen_by(context)
         peer = context.peer()
+        return await self._fetch(
+            self._parts.seen_by(context), peer, request, partial(self.hold_response, context, peer)
+        )
+
+    async def FetchStream(
+        self, requests: AsyncIterator[broker_pb2.FetchRequest], context: Context
+    ) -> AsyncIterator[broker_pb2.FetchResponse]:
+        if self._stopping.is_set():
+            return
+        client = self._parts.seen_by(context)
+        connection = self.memory.of(context.peer())
+        stream = ServedFetchStream(client.partitions.new_positions(), connection, self.memory.fetch_partitions)
+        self._streams[stream] = None
+        reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="fetch-stream-reader")
+
+        def close(_: object = None) -> None:
+            self._streams.pop(stream, None)
+            reader.cancel()
+            stream.close()
+
+        # gRPC does not close a generator whose client has left during a write.
+        context.add_done_callback(close)  # type: ignore[arg-type]
+        try:
+            while (request := await stream.next_request()) is not None:
+                self._parts.callers.saw(context, client.called, client.client.principal, self._parts.listener)
+                yield await self._fetch_on(stream, client, context, request)
+                stream.release_response()
+        finally:
+            close()
+
+    async def _fetch_on(
+        self, stream: ServedFetchStream, client: ClientView, _: Context, request: broker_pb2.FetchRequest, /
+    ) -> broker_pb2.FetchResponse:
+        """Answers one request of a stream. A test cluster puts its faults in between."""
+        return await self._fetch(client, stream.connection.peer, request, stream.hold_response, stream.positions)
+
+    async def _fetch(
+        self,
+        client: ClientView,
+        peer: str,
+        request: broker_pb2.FetchRequest,
+        hold: Callable[[int], None],
+        positions: FetchPositions | None = None,
+    ) -> broker_pb2.FetchResponse:
+        """Reads the partitions of the request, or the `positions` of its stream. `hold` counts the bytes of records."""
         throttle = client.throttle
         max_bytes = max(0, min(request.max_bytes, FETCH_BYTES_MAX))
         if throttle is not None:
             max_bytes = await throttle.before_fetch(peer, max_bytes)
-        outcomes = await self._read(client.partitions, _fetch_of(request, max_bytes), peer)
+        fetch = _fetch_of(request, max_bytes, positions)
+        outcomes = await self._read(client.partitions, fetch, peer, positions)
         if throttle is not None:
             outcomes = throttle.sendable(peer, outcomes)
         size_bytes = sum(len(outcome.records) for outcome in outcomes)
         if size_bytes:
             if throttle is not None:
                 throttle.pause_for_fetched(size_bytes)  # the next `before_fetch` waits for it
-            self.hold_response(context, peer, size_bytes)
+            hold(size_bytes)
+        results = (
+            zip(fetch.partitions, outcomes, strict=True) if positions is None else positions.settle(fetch, outcomes)
+        )
         response = broker_pb2.FetchResponse()
-        for partition, outcome in zip(request.partitions, outcomes, strict=True):
+        refusals = 0
+        for partition, outcome in results:
             self._add_response(response, partition, outcome)
+            if outcome is NOT_READABLE and positions is not None and refusals < DENIALS_MAX:  # see `refusals.py`
+                refusals += 1
+                missing_right = client.rights.needs(Operation.READ, ResourceType.TOPIC, partition.topic)
+                response.partitions[-1].error_message = missing_right
         return response
 
     def hold_response(self, context: Context, peer: str, size_bytes: int) -> None:
@@ -388,17 +432,25 @@ class BrokerService(
         # The stubs require a class, but grpc accepts any function.
         context.add_done_callback(lambda _: release())  # type: ignore[arg-type]
 
-    async def _read(self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str) -> Sequence[FetchOutcome]:
+    async def _read(
+        self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str, positions: FetchPositions | None
+    ) -> Sequence[FetchOutcome]:
         """Reads, and again after a wait for records. Each time, the connection must first be within its budget."""
         connection = self.memory.of(peer)
         await connection.admit()
+        if positions is not None:
+            positions.include_active()
         outcomes = partitions.read(self._within_share(fetch, connection.user))
-        waiting = partitions.wait_for_records(fetch, outcomes)
+        waiting = partitions.wait_for_records(fetch, outcomes, positions)
         if waiting is None:
             return outcomes
         del outcomes  # frees their memory during the wait
         await waiting
         await connection.admit()
+        if positions is not None:
+            if positions.is_superseded:
+                return ()
+            positions.include_active()
         return partitions.read(self._within_share(fetch, connection.user))
 
     def _within_share(self, fetch: ReplicaFetch, user: str) -> ReplicaFetch:
@@ -406,7 +458,7 @@ class BrokerService(
         return fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)
 
     def _add_response(
-        self, response: broker_pb2.FetchResponse, partition: broker_pb2.PartitionFetchRequest, outcome: FetchOutcome
+        self, response: broker_pb2.FetchResponse, partition: PartitionFetch, outcome: FetchOutcome
     ) -> None:
         diverging = outcome.diverging_epoch
         # Built in place: adding a finished message would copy its records twice.
@@ -438,7 +490,7 @@ class BrokerService(
             outcome = await client.partitions.list_offset(
                 TopicPartition(partition.topic, partition.partition),
                 partition.timestamp,
-                _leader_epoch(partition.current_leader_epoch),
+                optional_epoch(partition.current_leader_epoch),
                 read_committed,
             )
             response.partitions.append(self._list_offsets_response(partition, outcome))

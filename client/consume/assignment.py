@@ -18,15 +18,13 @@ class Assignment:
     def __init__(self) -> None:
         self.lock = interrupt_safe(threading.Lock())
         self.positions: dict[TopicPartition, PartitionPosition] = {}
-        self.order: OrderedDict[TopicPartition, PartitionPosition] = OrderedDict()  # the next one to read is first
+        # All positions that have data, and some that no longer do. The next one to read is first. Polls look only at
+        # these, so that partitions without records cost them nothing.
+        self.order: OrderedDict[TopicPartition, PartitionPosition] = OrderedDict()
         self.subscription = Subscription()
         # True if a partition was dropped with records that were returned but not committed, until a transaction notices
         self.dropped_uncommitted = False
         self.in_transaction = False  # True while a transaction is open that will commit the positions
-        # Greater than the generations of all dropped positions. If a partition is dropped and assigned again, as an
-        # eager rebalance does, the response to an old fetch must not be taken for a new one, or records would be
-        # skipped.
-        self._first_generation = 0
 
     def add(self, partitions: Iterable[TopicPartition], start: Callable[[PartitionPosition], None]) -> bool:
         """Adds partitions. Returns True if any of them is new.
@@ -37,12 +35,17 @@ class Assignment:
         with self.lock:
             for topic_partition in partitions:
                 if topic_partition not in self.positions:
-                    position = PartitionPosition(topic_partition, reset=None, generation=self._first_generation)
+                    position = PartitionPosition(topic_partition, reset=None)
                     start(position)
                     self.positions[topic_partition] = position
-                    self.order[topic_partition] = position
+                    self.offer(position)
                     added = True
         return added
+
+    def offer(self, position: PartitionPosition) -> None:
+        """Makes polls look at a position that may have got records or an error. The caller holds the lock."""
+        if position.has_data and not position.is_dropped:
+            self.order[position.topic_partition] = position
 
     def drop(self, partitions: Iterable[TopicPartition]) -> None:
         """Removes partitions and everything that was fetched for them."""
@@ -52,6 +55,5 @@ class Assignment:
                 if position is not None:
                     position.drop()
                     del self.positions[topic_partition]
-                    del self.order[topic_partition]
-                    self._first_generation = max(self._first_generation, position.generation + 1)
+                    self.order.pop(topic_partition, None)
                     self.dropped_uncommitted |= position.is_uncommitted

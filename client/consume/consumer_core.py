@@ -65,7 +65,7 @@ class ConsumerCore:
         self.runs_service = False
         self.deserializer = config.deserializer
         self.callers = Callers()
-        self.fetcher = Fetcher(config, self.cluster, self.positions, self.lock, on_data)
+        self.fetcher = Fetcher(config, self.cluster, self.assignment, on_data)
         self.fetched = FetchedRecords(config, self.assignment, self.fetcher.wake, self._look_up_committed)
         self.cluster.on_change.append(self._follow_subscription)
         self._on_data = on_data
@@ -227,6 +227,7 @@ class ConsumerCore:
         with self.lock:
             for position in positions:
                 position.paused = paused
+                self.assignment.offer(position)
         self.fetcher.wake()
         self.wake()
 

@@ -7,8 +7,9 @@ loop or a deserializer, are held by their partition until they are handed out.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
+from itertools import repeat
 
 from ...proto.build_info import IS_COMPILED
 from ...proto.errors import KafkaError
@@ -31,11 +32,15 @@ class FetchedRecords:
     """The records that a consumer has fetched. Its methods are called in the user's thread."""
 
     def __init__(
-        self, config: ConsumerConfig, assignment: Assignment, fetch: Callable[[], None], look_up: Callable[[], None]
+        self,
+        config: ConsumerConfig,
+        assignment: Assignment,
+        fetch: Callable[[list[PartitionPosition]], None],
+        look_up: Callable[[], None],
     ) -> None:
         """Creates the buffer of one consumer.
 
-        :param fetch: makes the fetcher look at the positions again
+        :param fetch: makes the fetcher look at these positions again
         :param look_up: looks up the committed offsets of the positions that wait for them
         """
         self._config = config
@@ -46,7 +51,8 @@ class FetchedRecords:
 
     def has_data(self, only: Only = ()) -> bool:
         """Returns True if `take` may return records or raise an error."""
-        return any(self._is_readable(position, only) for position in list(self._assignment.positions.values()))
+        with self._assignment.lock:
+            return any(self._is_readable(position, only) for position in self._assignment.order.values())
 
     def take(self, caller: Caller, records_max: int, only: Only = (), reader: BatchReader | None = None) -> Polled:
         """Returns up to `records_max` raw records, and moves the positions past them.
@@ -115,8 +121,9 @@ class FetchedRecords:
             for place in caller.taken.values():
                 if place.position.moves == place.moves:
                     place.position.take_back(place.offset, place.epoch)
+        moved = [place.position for place in caller.taken.values()]
         caller.taken = {}
-        self._fetch()
+        self._fetch(moved)
 
     def close(self) -> None:
         """Frees the last records."""
@@ -131,7 +138,7 @@ class FetchedRecords:
 
     def _peek_at_held(self, caller: Caller, only: Only) -> ConsumerRecord | None:
         with self._assignment.lock:
-            for position in self._assignment.positions.values():
+            for position in self._assignment.order.values():
                 if position.held and self._is_readable(position, only):
                     caller.loop.position = position
                     return position.held[-1]
@@ -156,14 +163,14 @@ class FetchedRecords:
         if reader is None:
             reader = CursorReader() if IS_COMPILED else CodecReader()
         with self._assignment.lock:
-            should_fetch = self._ask_for(only)
-            readable = [position for position in self._assignment.order.values() if self._is_readable(position, only)]
-            if evenly:  # the fullest come last, and get what the others leave of their shares
-                readable = sorted(readable[:records_max], key=lambda position: position.buffered_bytes)
-            for number, position in enumerate(readable):
+            to_fetch = self._ask_for(only)
+            for position, shares in self._turns(records_max, only, evenly=evenly):
+                if not self._is_readable(position, only):
+                    self._end_turn(position)
+                    continue
                 partition = position.topic_partition
                 before = caller.taken[partition] = Place.of(position)
-                wanted = math.ceil(remaining / (len(readable) - number)) if evenly else remaining
+                wanted = math.ceil(remaining / shares)
                 try:
                     records = position.take(wanted, reader, check_crc=self._config.check_crcs)
                 except KafkaError as error:
@@ -182,24 +189,50 @@ class FetchedRecords:
                     position.hold(records, before.epoch if records[0].offset == before.offset else None)
                 if hold or not records:
                     del caller.taken[partition]  # at most, the position has passed markers and aborted records
-                should_fetch |= position.wants_data
-                self._assignment.order.move_to_end(partition)
+                if position.wants_data:
+                    to_fetch.append(position)
+                self._end_turn(position)
                 if remaining <= 0 or reader.is_full:
                     break
-        if should_fetch:
-            self._fetch()
+        if to_fetch:
+            self._fetch(to_fetch)
         # Freeing the previous records only now makes up for the new ones in the garbage collector's count. Otherwise it
         # would run after every poll.
         self._last_polled = polled
         return polled
 
-    def _ask_for(self, only: Only) -> bool:
-        """Marks the partitions that a read names and that have no data. Returns True if there are any."""
+    def _turns(self, records_max: int, only: Only, *, evenly: bool) -> Iterator[tuple[PartitionPosition, int]]:
+        """Returns the positions to read, each with the number of positions that share what is left of the poll.
+
+        The caller must end each turn before it asks for the next. This is no generator, because Python would ignore a
+        Ctrl-C that arrives while it closes an unfinished one.
+        """
+        order = self._assignment.order
+        if not only and not evenly:
+            return zip(iter(self._first_in_order, None), repeat(1, len(order)), strict=False)
+        readable = [position for position in order.values() if self._is_readable(position, only)]
+        if not evenly:
+            return zip(readable, repeat(1))
+        # The fullest come last, and get what the others leave of their shares.
+        chosen = sorted(readable[:records_max], key=lambda position: position.buffered_bytes)
+        return zip(chosen, range(len(chosen), 0, -1), strict=True)
+
+    def _first_in_order(self) -> PartitionPosition | None:
+        return next(iter(self._assignment.order.values()), None)
+
+    def _end_turn(self, position: PartitionPosition) -> None:
+        if position.has_data:
+            self._assignment.order.move_to_end(position.topic_partition)
+        else:
+            del self._assignment.order[position.topic_partition]
+
+    def _ask_for(self, only: Only) -> list[PartitionPosition]:
+        """Marks the partitions that a read names and that have no data, and returns them."""
         named = (self._assignment.positions.get(partition) for partition in only)
         empty = [position for position in named if position is not None and position.is_drained]
         for position in empty:
             position.is_awaited = True
-        return bool(empty)
+        return empty
 
     def _defer(self, error: KafkaError, partition: TopicPartition, deserialized: Polled) -> None:
         """Lets the next poll begin with the record that has failed. Raises its error if no records come before it."""

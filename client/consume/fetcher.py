@@ -1,29 +1,41 @@
 """Fetches records ahead for a consumer: decides which partitions to fetch from which brokers, and handles the
 responses.
 
-Each partition is in at most one request. When its data is used up, it is fetched again immediately, even if a long poll
-for other partitions is waiting at the same broker. A partition keeps one chunk to read and one more. All partitions
-that are not paused together keep about `fetch_max_bytes`.
+There is one stream to each broker (`fetch_stream.py`), and a partition is on it while the consumer has room for its
+records. A partition keeps one chunk to read and one more. All partitions that are not paused together keep about
+`fetch_max_bytes`.
+
+After a response or a poll, the fetcher looks only at the partitions that were part of it. It looks at all of them after
+rarer events, such as a seek or new metadata, and at each tick.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import threading
-from collections.abc import Callable
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection
+from operator import attrgetter
+from typing import Final
 
 from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchRequest, PartitionFetchResponse
-from ...proto.errors import CorruptRecordError, ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
-from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
+from ...proto.errors import (
+    CorruptRecordError,
+    ErrorCode,
+    KafkaError,
+    OffsetOutOfRangeError,
+    RequestTimedOutError,
+    error_for,
+)
+from ...proto.identifiers import NONE_ID, TopicPartition
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..structs import EARLIEST, LATEST, OffsetAndTimestamp
+from .assignment import Assignment
 from .config import ConsumerConfig
+from .fetch_stream import FetchStream
 from .offset_lookup import look_up_offsets
 from .positions import PartitionPosition
 
@@ -31,17 +43,8 @@ logger = logging.getLogger(__name__)
 
 ISOLATION_LEVELS: Final = {"read_uncommitted": 0, "read_committed": 1}
 _TICK_S: Final = 0.2
-_FETCHES_PER_BROKER_MAX: Final = 8
-_EMPTY_WAIT_MS: Final = 10
-"""The time between two fetches of a partition at its end, when the broker is told not to wait."""
 _RESET_TIMEOUT_MS: Final = 30_000
 _RESETS: Final = {"earliest": EARLIEST, "latest": LATEST}
-
-
-class _Fetch(NamedTuple):
-    broker_id: int
-    sent_at_ms: int
-    generations: dict[TopicPartition, int]
 
 
 class Fetcher:
@@ -51,32 +54,38 @@ class Fetcher:
         self,
         config: ConsumerConfig,
         cluster: ClusterClient,
-        positions: dict[TopicPartition, PartitionPosition],
-        lock: threading.Lock,
+        assignment: Assignment,
         on_data: Callable[[], None],
     ) -> None:
         self._config = config
         self._cluster = cluster
         self._clock = cluster.clock
-        self._positions = positions
-        self._lock = lock
+        self._assignment = assignment
+        self._positions = assignment.positions
+        self._lock = assignment.lock
         self._on_data = on_data
         self.isolation_level = ISOLATION_LEVELS[config.isolation_level]
         self._loop = asyncio.get_running_loop()
-        self._fetches: dict[asyncio.Task[None], _Fetch] = {}
+        self._streams: dict[int, FetchStream] = {}
+        self._stream_tasks: set[asyncio.Task[None]] = set()  # includes those of broken streams, until they have ended
         self._resets: dict[asyncio.Task[None], dict[TopicPartition, int]] = {}
         self._metadata = MetadataRefresher(cluster, self.wake_here)
         self._backoff = client_backoff(cluster.random)
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms = 0
         self._tick: asyncio.TimerHandle | None = None
         self._pump_due = False
+        self._has_room = True
         self._turn = 0  # grows each time a partition gets data
         self.closed = False
         cluster.on_change.append(self.wake_here)
 
-    def wake(self) -> None:
-        """Makes the fetcher look at the positions again. It can be called from any thread."""
-        self._loop.call_soon_threadsafe(self.wake_here)
+    def wake(self, positions: Collection[PartitionPosition] | None = None) -> None:
+        """Makes the fetcher look at these positions again, or at all. It can be called from any thread."""
+        if positions is None:
+            self._loop.call_soon_threadsafe(self.wake_here)
+        else:
+            self._loop.call_soon_threadsafe(self._refill, positions)
 
     def wake_here(self) -> None:
         """Wakes the fetcher. Unlike `wake`, it must be called on the event loop."""
@@ -91,7 +100,8 @@ class Fetcher:
             if handle is not None:
                 handle.cancel()
         await self._metadata.close()
-        tasks = [*self._fetches, *self._resets]
+        tasks = [*self._stream_tasks, *self._resets]
+        self._streams.clear()  # their tasks would keep the channels alive
         await end_tasks(*tasks)
 
     # --- asking ---------------------------------------------------------------------------------------------------
@@ -100,55 +110,82 @@ class Fetcher:
         self._pump_due = False
         if self.closed:
             return
-        now_ms = self._clock.monotonic_ms()
-        next_ms: int | None = None
-        leaderless: TopicPartition | None = None
-        ready: dict[int, list[tuple[PartitionPosition, Leader]]] = {}
-        to_reset: dict[TopicPartition, int] = {}
         with self._lock:
-            # Data of paused partitions can stay in memory forever, and must not keep the others waiting.
-            room = self._config.fetch_max_bytes - sum(
-                entry.buffered_bytes for entry in self._positions.values() if not entry.paused
-            )
-            for topic_partition, position in self._positions.items():
-                leader = self._cluster.cache.leader_of(topic_partition)
-                if position.fetching is not None and leader is not None and leader.broker_id != position.fetching:
-                    position.fetching = None  # a late response is recognized by its generation
-                    position.generation += 1
-                topic = self._cluster.cache.topic(topic_partition.topic)
-                is_recreated = topic is not None and position.is_of_recreated_topic(topic.topic_id)
-                if is_recreated and position.is_drained:
-                    self._on_topic_recreated(position)
-                if position.reset is not None and position.error is None:
-                    to_reset[topic_partition] = position.reset
-                if not position.wants_data or (room <= 0 and not position.is_awaited) or is_recreated:
-                    continue
-                if leader is None:
-                    leaderless = topic_partition
-                elif position.retry_at_ms > now_ms:
-                    next_ms = position.retry_at_ms if next_ms is None else min(next_ms, position.retry_at_ms)
-                else:
-                    ready.setdefault(leader.broker_id, []).append((position, leader))
-            for broker_id, entries in ready.items():
-                under_way = sum(fetch.broker_id == broker_id for fetch in self._fetches.values())
-                # A broker fills its response in this order, so the partition that has waited longest comes first.
-                entries.sort(key=lambda entry: entry[0].turn)
-                for first in range(0, len(entries), PARTITIONS_PER_REQUEST_MAX)[: _FETCHES_PER_BROKER_MAX - under_way]:
-                    self._start_fetch(broker_id, entries[first : first + PARTITIONS_PER_REQUEST_MAX], now_ms)
-        self._start_resets(to_reset)
-        if leaderless is None:
-            self._cluster.waits.ended("to read")
-        else:
-            self._cluster.waits.failed("to read", f"{leaderless} has no leader")
-            self._metadata.want()
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = (
-            None if next_ms is None else self._loop.call_later(max(1, next_ms - now_ms) / 1000, self.wake_here)
-        )
+            self._plan(None)
         # With a pattern, new topics must be noticed even if none matches yet.
         if (self._positions or self._cluster.topics is None) and self._tick is None:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
+
+    def _refill(self, positions: Collection[PartitionPosition]) -> None:
+        if not self.closed:
+            with self._lock:
+                self._plan([position for position in positions if not position.is_dropped])
+
+    def _plan(self, changed: Collection[PartitionPosition] | None) -> None:
+        """Starts and stops fetching for the positions that have changed, or for all. The caller holds the lock."""
+        # Data of paused partitions can stay in memory forever, and must not keep the others waiting.
+        buffered_bytes = sum(entry.buffered_bytes for entry in self._assignment.order.values() if not entry.paused)
+        has_room = buffered_bytes < self._config.fetch_max_bytes
+        if has_room != self._has_room:
+            self._has_room = has_room
+            changed = None
+        now_ms = self._clock.monotonic_ms()
+        leaderless: TopicPartition | None = None
+        to_reset: dict[TopicPartition, int] = {}
+        # A broker fills its response in this order, so the partition that has waited longest comes first.
+        for position in sorted(self._positions.values() if changed is None else changed, key=attrgetter("turn")):
+            leader = self._cluster.cache.leader_of(position.topic_partition)
+            needs_fetch = self._review(position, leader)
+            if position.reset is not None and position.error is None:
+                to_reset[position.topic_partition] = position.reset
+            if not needs_fetch:
+                continue
+            if leader is None:
+                leaderless = position.topic_partition
+            elif position.retry_at_ms > now_ms:
+                self._wake_at(position.retry_at_ms, now_ms)
+            else:
+                self._start_fetch(position, leader)
+        if changed is None:
+            for stream in self._streams.values():
+                stream.forget_unwanted()
+        if to_reset:
+            self._loop.call_soon(self._start_resets, to_reset)  # an eager task would wait for the lock
+        if leaderless is not None:
+            self._cluster.waits.failed("to read", f"{leaderless} has no leader")
+            self._metadata.want()
+        elif changed is None:
+            self._cluster.waits.ended("to read")
+
+    def _review(self, position: PartitionPosition, leader: Leader | None) -> bool:
+        """Brings a position up to date with the metadata and the buffer. Returns True if it needs a new fetch."""
+        topic = self._cluster.cache.topic(position.topic_partition.topic)
+        is_recreated = topic is not None and position.is_of_recreated_topic(topic.topic_id)
+        may_fetch = (self._has_room or position.is_awaited) and not position.paused and not is_recreated
+        if position.fetching is not None:
+            if leader is not None and leader.broker_id != position.fetching:
+                position.fetching = None
+                position.generation += 1  # a late response is recognized by its generation
+            elif leader is None or not may_fetch:
+                position.fetching = None  # records that are on their way are still taken
+            elif position.fetched_at_ms is not None:  # responses leave out the partitions that have not changed
+                position.fetched_at_ms = max(position.fetched_at_ms, self._streams[position.fetching].answered_at_ms)
+        if is_recreated and position.is_drained:
+            self._on_topic_recreated(position)
+        self._assignment.offer(position)
+        return may_fetch and position.wants_data
+
+    def _wake_at(self, due_ms: int, now_ms: int) -> None:
+        if self._timer is not None:
+            if self._timer_ms <= due_ms:
+                return
+            self._timer.cancel()
+        self._timer_ms = due_ms
+        self._timer = self._loop.call_later((due_ms - now_ms) / 1000, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self.wake_here()
 
     def _on_topic_recreated(self, position: PartitionPosition) -> None:
         """Resets the position in a topic that was created again, where the old offset and epoch are meaningless.
@@ -175,74 +212,70 @@ class Fetcher:
         position.error = OffsetOutOfRangeError(reason)
         self._loop.call_soon(self._on_data)
 
-    def _start_fetch(self, broker_id: int, entries: list[tuple[PartitionPosition, Leader]], now_ms: int) -> None:
-        request = FetchRequest(
+    def _start_fetch(self, position: PartitionPosition, leader: Leader) -> None:
+        topic_partition = position.topic_partition
+        topic = self._cluster.cache.topic(topic_partition.topic)
+        assert position.fetch_offset is not None
+        request = PartitionFetchRequest(
+            topic=topic_partition.topic,
+            topic_id=b"" if topic is None else topic.topic_id.bytes,
+            partition=topic_partition.partition,
+            current_leader_epoch=leader.epoch,
+            fetch_offset=position.fetch_offset,
+            partition_max_bytes=self._config.max_partition_fetch_bytes,
+            last_fetched_epoch=NONE_ID if position.last_fetched_epoch is None else position.last_fetched_epoch,
+        )
+        if topic is not None and position.topic_id is None:
+            position.topic_id = topic.topic_id
+        stream = self._streams.get(leader.broker_id) or self._open_stream(leader.broker_id)
+        stream.want(position, request)
+
+    def _open_stream(self, broker_id: int) -> FetchStream:
+        settings = FetchRequest(
             max_wait_ms=self._config.fetch_max_wait_ms,
             min_bytes=self._config.fetch_min_bytes,
             max_bytes=self._config.fetch_max_bytes,
             isolation_level=self.isolation_level,  # type: ignore[arg-type]
         )
-        generations = {}
-        for position, leader in entries:
-            topic_partition = position.topic_partition
-            topic = self._cluster.cache.topic(topic_partition.topic)
-            assert position.fetch_offset is not None
-            request.partitions.append(
-                PartitionFetchRequest(
-                    topic=topic_partition.topic,
-                    topic_id=b"" if topic is None else topic.topic_id.bytes,
-                    partition=topic_partition.partition,
-                    current_leader_epoch=leader.epoch,
-                    fetch_offset=position.fetch_offset,
-                    partition_max_bytes=self._config.max_partition_fetch_bytes,
-                    last_fetched_epoch=NONE_ID if position.last_fetched_epoch is None else position.last_fetched_epoch,
-                )
-            )
-            position.fetching = broker_id
-            if topic is not None and position.topic_id is None:
-                position.topic_id = topic.topic_id
-            generations[topic_partition] = position.generation
-        task = self._loop.create_task(self._fetch(broker_id, request, generations))
-        self._fetches[task] = _Fetch(broker_id, now_ms, generations)
-        task.add_done_callback(self._fetch_done)
-
-    def _fetch_done(self, task: asyncio.Task[None]) -> None:
-        self._fetches.pop(task, None)
-        if not task.cancelled() and (failure := task.exception()) is not None:
-            logger.error("fetch_task_failed error=%r", failure, exc_info=failure)
-        self.wake_here()
-
-    async def _fetch(self, broker_id: int, request: FetchRequest, generations: dict[TopicPartition, int]) -> None:
-        timeout_ms = self._config.fetch_max_wait_ms + self._config.request_timeout_ms
-        goal = f"to read from broker {broker_id}"
-        response: FetchResponse | None = None
-        try:
-            response = await self._cluster.call_broker(broker_id, "Fetch", request, timeout_ms)
-        except KafkaError as error:
-            self._cluster.waits.failed(goal, error)
-            self._metadata.want(urgent=True)
-        wait_ms = self._backoff.next_ms() if response is None else self._config.retry_backoff_ms
-        retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
-        responses = {} if response is None else {TopicPartition(a.topic, a.partition): a for a in response.partitions}
-        if response is not None:
-            self._backoff.reset()
-            self._cluster.waits.ended(goal)
-        with self._lock:
-            for topic_partition, generation in generations.items():
-                position = self._positions.get(topic_partition)
-                if position is None or position.generation != generation:
-                    continue
-                position.fetching = None
-                result = responses.get(topic_partition)
-                if result is not None:
-                    self._take(position, result)
-                else:
-                    position.retry_at_ms = retry_at_ms
-        self._on_data()
+        stream = FetchStream(broker_id, self._cluster, settings, self._on_response, self._on_broken)
+        self._streams[broker_id] = stream
+        self._stream_tasks.add(stream.task)
+        stream.task.add_done_callback(self._stream_tasks.discard)
+        return stream
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def _take(self, position: PartitionPosition, response: PartitionFetchResponse) -> None:
+    def _on_response(self, stream: FetchStream, response: FetchResponse) -> None:
+        if self.closed:
+            return
+        self._backoff.reset()
+        self._cluster.waits.ended(f"to read from broker {stream.broker_id}")
+        with self._lock:
+            results = stream.results_of(response)
+            for position, result, records in results:
+                self._take(position, result, records)
+                self._assignment.offer(position)
+            # If a poll could take the records first, it would have to wake this thread to ask for more.
+            self._plan([position for position, _, _ in results if position.fetching is None])
+        self._on_data()
+
+    def _on_broken(self, stream: FetchStream, error: KafkaError) -> None:
+        if self._streams.get(stream.broker_id) is not stream:
+            return
+        del self._streams[stream.broker_id]
+        retry_at_ms = self._clock.monotonic_ms() + int(self._backoff.next_ms())
+        with self._lock:
+            waiting = stream.positions()
+            for position in waiting:
+                position.fetching = None
+                position.retry_at_ms = retry_at_ms
+        if waiting:
+            self._cluster.waits.failed(f"to read from broker {stream.broker_id}", error)
+            self._metadata.want(urgent=True)
+        self.wake_here()
+        self._on_data()
+
+    def _take(self, position: PartitionPosition, response: PartitionFetchResponse, records: bytes) -> None:
         code = ErrorCode.of(response.error_code)
         if code is ErrorCode.NONE:
             if response.diverging_epoch_end_offset >= 0 and position.last_fetched_epoch is not None:
@@ -251,7 +284,7 @@ class Fetcher:
             position.end_offset = response.last_stable_offset if self.isolation_level else response.high_watermark
             position.last_stable_offset = response.last_stable_offset
             position.fetched_at_ms = self._clock.wall_ms()
-            if records := response.records:  # each access makes a copy
+            if records:
                 self._turn += 1
                 position.turn = self._turn
                 try:
@@ -259,8 +292,6 @@ class Fetcher:
                     position.add(records, aborted)
                 except KafkaError as error:
                     position.error = error
-            elif self._config.fetch_max_wait_ms < _EMPTY_WAIT_MS or not self._config.fetch_min_bytes:
-                position.retry_at_ms = self._clock.monotonic_ms() + _EMPTY_WAIT_MS
             return
         where = f"{position.topic_partition} at offset {position.fetch_offset}"
         logger.info("fetch_refused partition=%s offset=%s error=%s", *position.topic_partition, code.name)
@@ -316,7 +347,7 @@ class Fetcher:
         wanted = {
             topic_partition: timestamp for topic_partition, timestamp in to_reset.items() if topic_partition not in busy
         }
-        if wanted:
+        if wanted and not self.closed:
             task = self._loop.create_task(self._reset(wanted))
             self._resets[task] = wanted
             task.add_done_callback(self._reset_done)
@@ -362,12 +393,17 @@ class Fetcher:
                 position = self._positions.get(topic_partition)
                 if position is not None and position.reset is not None:
                     position.error = error  # after poll() has raised it, the lookup is tried again
+                    self._assignment.offer(position)
         self._on_data()
 
     def _on_tick(self) -> None:
         self._tick = None
         now_ms = self._clock.monotonic_ms()
         patience_ms = self._config.fetch_max_wait_ms + STALLED_AFTER_MS
-        stalled = any(now_ms - fetch.sent_at_ms > patience_ms for fetch in self._fetches.values())
+        stalled = any(stream.waited_ms(now_ms) > patience_ms for stream in self._streams.values())
+        for stream in tuple(self._streams.values()):
+            if stream.waited_ms(now_ms) > self._config.fetch_max_wait_ms + self._config.request_timeout_ms:
+                stream.task.cancel()
+                self._on_broken(stream, RequestTimedOutError("no response in time"))
         self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         self.wake_here()

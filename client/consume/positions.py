@@ -75,7 +75,7 @@ class PartitionPosition:
     lock.
     """
 
-    def __init__(self, topic_partition: TopicPartition, *, reset: int | None, generation: int = 0) -> None:
+    def __init__(self, topic_partition: TopicPartition, *, reset: int | None) -> None:
         self.topic_partition = topic_partition
         self.position: int | None = None
         self.position_epoch: int | None = None  # the leader epoch of the record before `position`, if known
@@ -93,14 +93,14 @@ class PartitionPosition:
         self.last_fetched_epoch: int | None = None
         self.topic_id: UUID | None = None  # the topic that data was fetched from since the last change of position
         self.paused = False
-        self.generation = generation
+        self.generation = 0
         self.moves = 0  # grows with each change of position other than reading
         # Records that were read from their batches but not returned yet, in reverse order. `position` is before them.
         self.held: list[ConsumerRecord] = []
         self._after_held: Checkpoint | None = None  # where reading continues after them
         self.is_awaited = False  # True if a read waits for this very partition, so that a full buffer must not delay it
         self.is_dropped = False  # True once the partition is no longer assigned
-        self.fetching: int | None = None  # the broker that a fetch was sent to, until it responds
+        self.fetching: int | None = None  # the broker that is asked for records, until it sends some or an error
         self.retry_at_ms = 0
         self.turn = 0  # set to the highest value of all partitions when a fetch returns data
         self.error: KafkaError | None = None  # raised by poll() after all records before it were returned

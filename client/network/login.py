@@ -32,7 +32,7 @@ _ATTEMPTS: Final = 3
 once for each mechanism.
 """
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/=-]+")
-_STREAMS: Final = frozenset({"ProduceStream", "HoldProducerSession", "TakeJobs"})
+_STREAMS: Final = frozenset({"ProduceStream", "FetchStream", "HoldProducerSession", "TakeJobs"})
 
 Metadata = tuple[tuple[str, str], ...]
 

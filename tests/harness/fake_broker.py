@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -404,14 +404,36 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
 
     # --- fetch ------------------------------------------------------------------------------------------------
 
+    async def FetchStream(
+        self, requests: AsyncIterator[pb.FetchRequest], context: Any
+    ) -> AsyncIterator[pb.FetchResponse]:
+        wanted: dict[tuple[str, int], pb.PartitionFetchRequest] = {}
+        upcoming = asyncio.ensure_future(context.read())
+        context.add_done_callback(lambda _: upcoming.cancel())
+        while (request := await upcoming) is not grpc.aio.EOF:
+            upcoming = asyncio.ensure_future(context.read())
+            for entry in (*request.forgotten, *request.partitions):
+                wanted.pop((entry.topic, entry.partition), None)
+            wanted.update({(entry.topic, entry.partition): entry for entry in request.partitions})
+            response = await self._fetch_all(request, list(wanted.values()), upcoming.done)
+            for result in response.partitions:
+                if result.records or result.error_code or result.diverging_epoch_end_offset >= 0:
+                    del wanted[result.topic, result.partition]
+            yield response
+
     async def Fetch(self, request: pb.FetchRequest, context: Any) -> pb.FetchResponse:
+        return await self._fetch_all(request, list(request.partitions), lambda: False)
+
+    async def _fetch_all(
+        self, request: pb.FetchRequest, entries: list[pb.PartitionFetchRequest], has_successor: Callable[[], bool]
+    ) -> pb.FetchResponse:
         await self.running.wait()
         self.cluster.requests.append(request)
         deadline = asyncio.get_running_loop().time() + request.max_wait_ms / 1000
         while True:
             responses = []
             size = 0
-            for entry in request.partitions:
+            for entry in entries:
                 committed_only = request.isolation_level == pb.READ_COMMITTED
                 responses.append(self._fetch(entry, request.max_bytes - size, not size, committed_only))
                 size += len(responses[-1].records)
@@ -419,6 +441,8 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
             special = any(response.error_code or response.diverging_epoch_end_offset >= 0 for response in responses)
             if size >= max(1, request.min_bytes) or special or remaining <= 0:
                 return pb.FetchResponse(partitions=responses)
+            if has_successor() and self.running.is_set():
+                return pb.FetchResponse()
             await asyncio.sleep(min(0.005, remaining))
 
     def _fetch(

@@ -371,6 +371,7 @@ class GroupOffsets:
             for topic_partition, position in waiting.items():
                 if position.awaits_committed:  # False if the user has called seek() in the meantime
                     self._begin(position, committed.get(topic_partition), failure)
+                    self._assignment.offer(position)
         self._on_found()
 
     def _begin(

@@ -21,7 +21,7 @@ from campaigns.fuzz.target import Target
 _AT_ONCE: Final = 50
 _WAIT_S: Final = 30.0
 _MAY_WAIT: Final = frozenset(
-    {"JoinGroup", "SyncGroup", "HoldProducerSession", "Produce", "ProduceStream", "Fetch", "Read"}
+    {"JoinGroup", "SyncGroup", "HoldProducerSession", "Produce", "ProduceStream", "Fetch", "FetchStream", "Read"}
 )
 _RECORDS_WEIGHT: Final = 5
 """The service Records has few methods but much code behind them, so they are called more often."""

@@ -53,6 +53,7 @@ _PUBLISH, _STREAM, _FETCH = (
     "/klamm.v1.Broker/ProduceStream",
     "/klamm.v1.Broker/Fetch",
 )
+_FETCH_STREAM: Final = "/klamm.v1.Broker/FetchStream"
 keep: Final[list[Any]] = []
 
 
@@ -351,12 +352,24 @@ def waiting_calls(target: Target) -> None:
         time.sleep(0.03)
 
 
-def unread_calls(target: Target) -> None:
+def unread_calls(path: str, target: Target) -> None:
     for attempt in _times(100):
         with attempt:
             connection = GrpcByHand(target)
             for _ in range(10):
-                connection.call(_FETCH, _grpc_fetch(0, 0))
+                connection.call(path, _grpc_fetch(0, 0))
+
+
+def wide_fetch_streams(target: Target) -> None:
+    request = broker_pb2.FetchRequest()
+    for number in range(WIDE_PARTITIONS):
+        request.partitions.add(topic=WIDE_TOPIC, partition=number, current_leader_epoch=-1, last_fetched_epoch=-1)
+    for attempt in _times(12):
+        with attempt:
+            connection = GrpcByHand(target)
+            for _ in range(100):
+                connection.call(_FETCH_STREAM, request.SerializeToString())
+                time.sleep(0.004)
 
 
 def scattered_reads(target: Target) -> None:
@@ -507,7 +520,8 @@ ATTACKS: Final = (
     Attack("kafka_logins", "300 unfinished logins", unfinished_logins, 256),
     Attack("kafka_connections", "300 idle connections", partial(idle_connections, 300, Target.at_kafka), 256),
     Attack("responses", "60 Kafka connections that do not read", partial(unread_fetches, OWN_TOPIC), 512),
-    Attack("responses", "100 gRPC connections that do not read", unread_calls, 512),
+    Attack("responses", "100 gRPC connections that do not read", partial(unread_calls, _FETCH), 512),
+    Attack("responses", "100 x 10 fetch streams that nobody reads", partial(unread_calls, _FETCH_STREAM), 512),
     Attack("large_responses", "60 unread records of 20 MB", partial(unread_fetches, LARGE_TOPIC), 256),
     Attack("fetch_session_partitions", "70 sessions of 9,000", fetch_sessions, 400),
     Attack("share_sessions", "2,200 sessions", partial(share_sessions, 2_200, 1), 64),
@@ -529,6 +543,7 @@ ATTACKS: Final = (
         partial(idle_connections, 500, lambda at: GrpcByHand(at).call(_STREAM, b"", 1)),
         256,
     ),
+    Attack("grpc_fetch_partitions", "1,200 streams of 100 partitions", wide_fetch_streams, 300),
     Attack("grpc_unprepared_batches", "600 batches to compress", partial(slow_batches, 600, 960_000, 0), 256),
     Attack("decompression", "40 batches that expand to 60 MiB", partial(slow_batches, 40, 60 * MIB, 1), 256),
     Attack("downloads", "75 readers of 270 MB in the bucket", scattered_reads, 64 + 75),

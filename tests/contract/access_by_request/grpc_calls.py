@@ -142,6 +142,7 @@ GRPC_CALLS: Final = (
     Row(api="Produce", rights=(WRITE_TOPIC,), request=_produce),
     Row(api="ProduceStream", rights=(WRITE_TOPIC,), request=_produce),
     Row(api="Fetch", rights=(READ_TOPIC,), request=_fetch),
+    Row(api="FetchStream", rights=(READ_TOPIC,), request=_fetch),
     Row(api="DigestReplica", rights=(READ_TOPIC,), request=lambda r: DigestReplicaRequest(topic=r.name)),
     Row(api="ListOffsets", rights=(DESCRIBE_TOPIC,), request=_list_offsets),
     Row(api="GetMetadata", rights=(DESCRIBE_TOPIC,), request=lambda r: messages.MetadataRequest(topics=[r.name])),

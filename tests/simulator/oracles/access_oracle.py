@@ -13,14 +13,14 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from klamm.broker.access.partitions import ClientPartitions
+from klamm.broker.access.view import ClientView
 from klamm.broker.kafka.connection import Connection
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.produce import Appender
-from klamm.broker.rpc.peer import client_host
 from klamm.broker.rpc.service import BrokerService
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.security.access_rules import AccessRules
-from klamm.cluster.security.acls import ANYTHING, AccessControlEntry, Operation, Permission, normal_host
+from klamm.cluster.security.acls import ANYTHING, AccessControlEntry, Operation, Permission
 from klamm.cluster.topic_names import is_internal_topic
 from klamm.proto.errors import ErrorCode
 from simulator.oracles.breach import Report
@@ -71,7 +71,7 @@ class AccessOracle:
         hooks.around(Connection, "_begin", self._serve_kafka)
         hooks.around(Connection, "_finish", self._serve_kafka)
         hooks.around(BrokerService, "_start_produce", self._start_produce)
-        hooks.around(BrokerService, "Fetch", self._fetch)
+        hooks.around(BrokerService, "_fetch", self._fetch)
         hooks.after(Appender, "append", self._appended)
         hooks.after(Reader, "read", self._read)
         hooks.after(ClientPartitions, "produce_error", self._asked_to_write)
@@ -98,10 +98,10 @@ class AccessOracle:
     # --- what comes of it ------------------------------------------------------------------------------------
 
     async def _fetch(
-        self, fetch: Callable[..., Awaitable[Any]], service: BrokerService, request: Any, context: Any
+        self, fetch: Callable[..., Awaitable[Any]], service: BrokerService, client: ClientView, *arguments: Any
     ) -> Any:
-        response = await fetch(service, request, context)
-        host = normal_host(client_host(context))
+        response = await fetch(service, client, *arguments)
+        host = client.client.host
         for partition in response.partitions:
             if partition.error_code == ErrorCode.NONE:
                 self._check(host, Operation.READ, partition.topic, is_allowed=True)

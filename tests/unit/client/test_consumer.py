@@ -11,7 +11,7 @@ from harness.fake_broker import FakeCluster
 from harness.fake_controllers import until
 from harness.fake_orders import fill, offsets
 from klamm.client import AsyncConsumer, BadRecordError, ConsumerRecord, TopicPartition
-from klamm.client.consume import consumer_core, fetcher
+from klamm.client.consume import consumer_core, fetch_stream, fetcher
 from klamm.client.consume.offset_lookup import look_up_offsets
 from klamm.proto.broker_pb2 import FetchRequest
 from klamm.proto.errors import (
@@ -87,7 +87,7 @@ def test_poll_gives_no_more_than_asked_for() -> None:
 
 
 def test_a_fetch_has_no_more_partitions_than_brokers_take(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetcher, "PARTITIONS_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr(fetch_stream, "PARTITIONS_PER_REQUEST_MAX", 2)
 
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert len(await read(consumer, 70)) == 70
@@ -95,6 +95,36 @@ def test_a_fetch_has_no_more_partitions_than_brokers_take(monkeypatch: pytest.Mo
         assert max(sizes) == 2
 
     run(body, "orders", partitions=7, records=10)
+
+
+def test_after_a_record_only_its_partition_is_named_again() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        await read(consumer, 9)
+        for _ in range(3):
+            fill(cluster, 0, 1)
+            await read(consumer, 1)
+        fetches = [request for request in cluster.requests if isinstance(request, FetchRequest)]
+        named = [(entry.partition, entry.fetch_offset) for request in fetches for entry in request.partitions]
+        assert len(named) == len(set(named))
+
+    run(body, "orders", partitions=9, records=1)
+
+
+def test_a_seek_or_a_resume_does_not_wait_for_the_fetch_of_other_partitions() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        await read(consumer, 6)
+        consumer.seek(ORDERS, 0)
+        assert offsets(await read(consumer, 1)) == [0]
+        consumer.pause(ORDERS)
+        for _ in range(2):
+            fill(cluster, 3, 1)
+            await read(consumer, 1)
+        assert any(request.forgotten for request in cluster.requests if isinstance(request, FetchRequest))
+        fill(cluster, 0, 1)
+        consumer.resume(ORDERS)
+        assert offsets(await read(consumer, 1)) == [1]
+
+    run(body, "orders", partitions=6, records=1, fetch_max_wait_ms=20_000)
 
 
 def test_a_loop_in_which_the_consumer_is_closed_ends() -> None:

@@ -55,7 +55,7 @@ class Broker:
 
 
 def test_only_calls_that_kafka_lacks_are_left_out() -> None:
-    left_out = set(METHODS) - set(APIS) - {"Produce", "ProduceStream"}
+    left_out = set(METHODS) - set(APIS) - {"Produce", "ProduceStream", "FetchStream"}
     own = "SetAside|Digest|Damaged|ProducerSession|Maintenance|Warning|Connections|Rights|Traffic|portScram|Copy$"
     own += "|ReplaceSecret"
     unnamed = [name for name in left_out if not re.search(own, name)]

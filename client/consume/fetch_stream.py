@@ -1,0 +1,215 @@
+"""A consumer's fetch stream to one broker. FetchStream in proto/broker.proto describes the protocol.
+
+The broker remembers each partition until it has sent records or an error for it, so requests name only what has
+changed. Responses come in the order of the requests. That tells which position each result was read for, and a result
+for a position that has moved since is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import grpc
+import grpc.aio
+
+from ...proto.broker_pb2 import (
+    FetchRequest,
+    FetchResponse,
+    MetadataRequest,
+    PartitionFetchRequest,
+    PartitionFetchResponse,
+)
+from ...proto.errors import KafkaError, NetworkError, NodeNotReadyError
+from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, TopicPartition
+from ...transport.cancellation import end_tasks
+from ..network.cluster_client import ClusterClient
+from ..network.transport import translate
+from .positions import PartitionPosition
+
+logger = logging.getLogger(__name__)
+
+_UNANSWERED_MAX: Final = 2
+"""One request waits for records, and a second one can end that wait."""
+_EMPTY_WAIT_MS: Final = 10
+"""The pause after a response without records, when the broker is told not to wait."""
+_LOGIN_MS_MAX: Final = 30_000
+
+
+class _Wanted(NamedTuple):
+    position: PartitionPosition
+    generation: int
+    request: PartitionFetchRequest
+
+    @property
+    def is_current(self) -> bool:
+        position = self.position
+        has_moved = position.generation != self.generation or position.fetch_offset != self.request.fetch_offset
+        return not has_moved and not position.is_dropped
+
+
+_Changes = dict[TopicPartition, _Wanted | None]
+"""None tells the broker to forget the partition."""
+
+
+class FetchStream:
+    """One call, which is replaced if it breaks. It runs on the consumer's event loop.
+
+    Methods that take or return positions need the consumer's lock.
+    """
+
+    def __init__(
+        self,
+        broker_id: int,
+        cluster: ClusterClient,
+        settings: FetchRequest,
+        on_response: Callable[[FetchStream, FetchResponse], None],
+        on_broken: Callable[[FetchStream, KafkaError], None],
+    ) -> None:
+        """Opens the stream. Cancel `task` to close it.
+
+        :param settings: a request without partitions, of which all requests are copies
+        :param on_response: must pass each response to `results_of`
+        """
+        self.broker_id: Final = broker_id
+        self._cluster = cluster
+        self._settings = settings
+        self._on_response = on_response
+        self._on_broken = on_broken
+        self._wanted: dict[TopicPartition, _Wanted] = {}  # what the broker will know after all changes
+        self._known: dict[TopicPartition, _Wanted] = {}  # what it knew after its last response
+        self._unanswered: deque[_Changes] = deque()
+        self._unsent: _Changes = {}
+        self._has_new_partitions = False
+        self._has_found_nothing = False
+        self._request_due = asyncio.Event()
+        self._waits_since_ms = cluster.clock.monotonic_ms()
+        self.answered_at_ms = 0  # the wall time of the last response
+        self.task: Final = asyncio.create_task(self._run())
+
+    def want(self, position: PartitionPosition, request: PartitionFetchRequest) -> None:
+        """Asks for the next records of a partition."""
+        wanted = _Wanted(position, position.generation, request)
+        position.fetching = self.broker_id
+        self._wanted[position.topic_partition] = wanted
+        self._unsent[position.topic_partition] = wanted
+        self._has_new_partitions = True
+        self._request_due.set()
+
+    def forget_unwanted(self) -> None:
+        """Takes back the partitions that are no longer fetched from this broker, with the next request."""
+        for partition, wanted in tuple(self._wanted.items()):
+            if not self._is_fetching(wanted.position):
+                del self._wanted[partition]
+                self._unsent[partition] = None
+
+    def positions(self) -> list[PartitionPosition]:
+        """Returns the positions that wait for this stream."""
+        return [wanted.position for wanted in self._wanted.values() if self._is_fetching(wanted.position)]
+
+    def _is_fetching(self, position: PartitionPosition) -> bool:
+        return position.fetching == self.broker_id and not position.is_dropped
+
+    def waited_ms(self, now_ms: int) -> int:
+        """Returns for how long the broker has owed its next response, or 0."""
+        return now_ms - self._waits_since_ms if self._unanswered or not self.answered_at_ms else 0
+
+    def results_of(self, response: FetchResponse) -> list[tuple[PartitionPosition, PartitionFetchResponse, bytes]]:
+        """Returns the results that still fit their positions, each with its records."""
+        for partition, change in self._unanswered.popleft().items():
+            if change is None:
+                self._known.pop(partition, None)
+            else:
+                self._known[partition] = change
+        self._has_found_nothing = True
+        results = []
+        for result in response.partitions:
+            partition = TopicPartition(result.topic, result.partition)
+            wanted = self._known[partition]
+            records = result.records  # each access makes a copy
+            is_final = bool(records or result.error_code or result.diverging_epoch_end_offset >= 0)
+            if is_final:
+                self._has_found_nothing = False
+                del self._known[partition]
+                if self._wanted.get(partition) is wanted:
+                    del self._wanted[partition]
+            if wanted.is_current:
+                if is_final:
+                    wanted.position.fetching = None
+                results.append((wanted.position, result, records))
+        return results
+
+    async def _run(self) -> None:
+        await self._request_due.wait()  # an eager task must not report a failure before the constructor has returned
+        try:
+            await self._exchange(await self._open())
+            self._on_broken(self, NetworkError(f"broker {self.broker_id} closed the stream"))
+        except grpc.RpcError as error:
+            self._on_broken(self, translate(error))
+        except KafkaError as error:
+            self._on_broken(self, error)
+        except Exception as error:  # the outermost frame of the task
+            logger.exception("fetch_stream_failed broker=%d", self.broker_id)
+            self._on_broken(self, NetworkError(repr(error)))
+
+    async def _open(self) -> Any:
+        cluster = self._cluster
+        address = cluster.cache.address_of(self.broker_id)
+        if address is None:
+            raise NodeNotReadyError(f"broker {self.broker_id} is unknown or not running")
+        if cluster.channels.logs_in:
+            # Unlike a stream, a single call logs in if that is due, and again if it is refused.
+            await cluster.call_broker(self.broker_id, "GetMetadata", MetadataRequest(), _LOGIN_MS_MAX)
+        return cluster.channels.stub(address).FetchStream(wait_for_ready=False)
+
+    async def _exchange(self, call: Any) -> None:
+        clock = self._cluster.clock
+        writer = asyncio.create_task(self._write(call))
+        try:
+            while (response := await call.read()) is not grpc.aio.EOF:
+                self._waits_since_ms = clock.monotonic_ms()
+                self.answered_at_ms = clock.wall_ms()
+                self._request_due.set()
+                self._on_response(self, response)
+                del response  # an idle stream must not keep its records
+        finally:
+            call.cancel()
+            await end_tasks(writer)
+
+    async def _write(self, call: Any) -> None:
+        broker_waits = self._settings.max_wait_ms >= _EMPTY_WAIT_MS and self._settings.min_bytes > 0
+        with suppress(grpc.RpcError, asyncio.InvalidStateError):  # the call has ended, and its reader learns why
+            while True:
+                await self._request_due.wait()
+                self._request_due.clear()
+                if self._has_found_nothing and not broker_waits and not self._has_new_partitions:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(_EMPTY_WAIT_MS / 1000):
+                            await self._request_due.wait()
+                unanswered_max = _UNANSWERED_MAX if self._has_new_partitions else 1
+                if self._wanted and len(self._unanswered) < unanswered_max:
+                    await call.write(self._next_request())
+
+    def _next_request(self) -> FetchRequest:
+        request = FetchRequest()
+        request.CopyFrom(self._settings)
+        changes = dict(islice(self._unsent.items(), PARTITIONS_PER_REQUEST_MAX))
+        for partition, wanted in changes.items():
+            del self._unsent[partition]
+            if wanted is None:
+                request.forgotten.add(topic=partition.topic, partition=partition.partition)
+            else:
+                request.partitions.append(wanted.request)
+        if self._unsent:
+            self._request_due.set()
+        else:
+            self._has_new_partitions = False
+        if not self._unanswered:
+            self._waits_since_ms = self._cluster.clock.monotonic_ms()
+        self._unanswered.append(changes)
+        return request
