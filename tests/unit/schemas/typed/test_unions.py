@@ -82,11 +82,11 @@ def test_a_union_without_a_tag_is_refused_for_json(annotation: Any) -> None:
             AsyncProducer(value_type=annotation, registry=Registry("http://127.0.0.1:1"), value_schema=schema)
 
 
-@pytest.mark.parametrize("prefix", [b"", b"\0\0\0\0\1"])
-def test_with_a_registry_json_is_a_bad_record_for_a_union_without_a_tag(prefix: bytes) -> None:
+@pytest.mark.parametrize(("prefix", "error"), [(b"", BadRecordError), (b"\0\0\0\0\1", KafkaConfigurationError)])
+def test_with_a_registry_a_union_without_a_tag_reads_no_json(prefix: bytes, error: type[Exception]) -> None:
     with (
         canned_registry(200, '{"schemaType": "JSON", "schema": "{}"}') as url,
-        pytest.raises(BadRecordError, match="no tag"),
+        pytest.raises(error, match="no tag"),
     ):
         read(raw_record(prefix + b'{"id": 7}'), value_type=Placed | Cancelled, registry=Registry(url))
 
