@@ -386,6 +386,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
         """
         await flush_core(self._started(), timeout)
+        await asyncio.sleep(0)  # the callbacks of the last futures may be scheduled behind this task
 
     async def partitions_for(self, topic: str) -> set[int]:
         """Returns the numbers of a topic's partitions.

@@ -160,6 +160,14 @@ def on_loop_thread() -> bool:
     return _current is not None and _current.is_current
 
 
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Returns the event loop that runs in this thread, or None."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 def check_locks() -> None:
     """Calls `LoopThread.check_locks`, if there is a loop thread."""
     if _current is not None:

@@ -167,10 +167,15 @@ class Accumulator:
 
     def ready_at_ms(self, queue: PartitionQueue) -> int:
         """Returns when the oldest waiting batch can be sent. There must be one."""
-        batch = queue.waiting[0]
-        if batch.attempts or len(queue.waiting) > 1 or batch.size_bytes >= self.batch_size or self.flushes:
+        if not self.linger_ms or self.is_urgent(queue):
             return queue.retry_at_ms
-        return max(queue.retry_at_ms, batch.created_ms + self.linger_ms)
+        return max(queue.retry_at_ms, queue.waiting[0].created_ms + self.linger_ms)
+
+    def is_urgent(self, queue: PartitionQueue) -> bool:
+        """Returns True if the oldest waiting batch must not wait for more records: it is full, retried or flushed."""
+        batch = queue.waiting[0]
+        is_full = len(queue.waiting) > 1 or batch.size_bytes >= self.batch_size
+        return is_full or batch.attempts > 0 or bool(self.flushes)
 
     def served(self, queue: PartitionQueue) -> None:
         """Moves the queue behind the others, so that each gets its turn if requests are full."""

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Self
 
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
-from ..network.loop_thread import check_locks, check_loop, on_loop_thread
+from ..network.loop_thread import check_locks, check_loop, on_loop_thread, running_loop
 from ..network.waiter import Waiter
 from ..structs import RecordMetadata
 from .producer_batch import ProducerBatch
@@ -114,20 +114,8 @@ class BaseDeliveryFuture:
 
     def _waiter(self) -> asyncio.Future[None]:
         """Returns a future of the running loop that is done when the result is known."""
-        loop = asyncio.get_running_loop()
-        waiter: asyncio.Future[None] = loop.create_future()
-
-        def wake() -> None:
-            if not waiter.done():
-                waiter.set_result(None)
-
-        def wake_from_anywhere() -> None:
-            try:
-                loop.call_soon_threadsafe(wake)
-            except RuntimeError:
-                pass  # the loop is closed, and nobody waits on it any more
-
-        self._on_done(wake_from_anywhere)
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._on_done(partial(_wake, waiter))
         return waiter
 
     def _place(self) -> tuple[ProducerBatch, int]:
@@ -170,7 +158,7 @@ class BaseDeliveryFuture:
             batch.add_listener(partial(self._on_done, listener))
 
     def _wait(self, timeout: float | None) -> None:
-        running = _running_loop()
+        running = running_loop()
         if running is not None and running is self._batch.loop:
             raise IllegalStateError(
                 "get() and wait() would block forever on the producer's own event loop, for example in a callback; "
@@ -327,6 +315,18 @@ def observe(future: BaseDeliveryFuture, observer: Callable[[RecordMetadata | Kaf
     future._on_done(report)
 
 
+def _wake(waiter: asyncio.Future[None]) -> None:
+    """Completes a future from any thread."""
+    loop = waiter.get_loop()
+    if running_loop() is not loop:
+        try:
+            loop.call_soon_threadsafe(_wake, waiter)
+        except RuntimeError:
+            pass  # the loop is closed, and nobody waits on it any more
+    elif not waiter.done():
+        waiter.set_result(None)
+
+
 def _guarded(callback: Callable[..., Any], *args: Any, **kwargs: Any) -> bool:
     """Calls a user's callback, and returns False if it raises an exception.
 
@@ -347,7 +347,7 @@ def _end_program(error: SystemExit | KeyboardInterrupt) -> None:
 
     sys.exit() and Ctrl-C must end the program from the user's own thread, but others may wait for the same result.
     """
-    running = _running_loop()
+    running = running_loop()
     if running is None:
         raise error
 
@@ -355,10 +355,3 @@ def _end_program(error: SystemExit | KeyboardInterrupt) -> None:
         raise error
 
     running.call_soon(end)
-
-
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None

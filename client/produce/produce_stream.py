@@ -40,6 +40,8 @@ from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
 
+GATHER_MS_MAX: Final = 10
+"""How long after a request small batches wait for its response. A slow link or a stuck partition adds no more delay."""
 _LOGIN_MS_MAX: Final = 30_000
 _PATIENCE_S: Final = 5.0
 """How long logins may fail before the requests that wait to be repeated are failed."""
@@ -62,7 +64,8 @@ class SentRequest(NamedTuple):
     messages: Sequence[bytes]  # to repeat it after the end of a login; empty for a client that has none
 
 
-OnResponse = Callable[[SentBatch, PartitionProduceResponse], None]
+Results = list[tuple[SentBatch, PartitionProduceResponse]]
+OnResponse = Callable[[Results], None]
 OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
 
 
@@ -101,7 +104,7 @@ class ProduceStream:
         self._now_s = asyncio.get_running_loop().time
         self._reader: asyncio.Task[None] | None = None
         self._requests: dict[int, SentRequest] = {}
-        self._next_request_id = 0
+        self._latest_request_id = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -115,8 +118,20 @@ class ProduceStream:
         oldest = self.oldest_sent_at_ms
         return self._login_began_ms if oldest is None else oldest
 
+    @property
+    def gathers_until_ms(self) -> int:
+        """Until when small batches should wait for more records, unless the broker responds earlier; 0 if not at all.
+
+        Only the latest request counts, because an earlier one may be stuck on a single partition. With acks=0, the
+        program has asked not to wait for responses.
+        """
+        latest = self._requests.get(self._latest_request_id)
+        if latest is None or self._without_acks:
+            return 0
+        return latest.sent_at_ms + GATHER_MS_MAX
+
     def is_ready(self, address: BrokerAddress) -> bool:
-        """Returns whether `send` may be called. If not, `on_writable` or `on_broken` says when to ask again."""
+        """Returns whether `send` may be called. If not, ask again after any of the callbacks."""
         if self._writing or self._login_began_ms is not None:
             return False
         if self._call is not None:
@@ -146,11 +161,11 @@ class ProduceStream:
         if self._call is None:
             self._use(self._open(address), address)
         self._without_acks = request.acks == 0
-        self._next_request_id += 1
-        request.request_id = self._next_request_id
+        self._latest_request_id += 1
+        request.request_id = self._latest_request_id
         messages = produce_messages(request, partitions)
         sent = {entry.batch.topic_partition: entry for entry in batches}
-        self._requests[self._next_request_id] = SentRequest(
+        self._requests[self._latest_request_id] = SentRequest(
             self._clock.monotonic_ms(), sent, messages if self._channels.logs_in else ()
         )
         self._writing = True
@@ -285,16 +300,16 @@ class ProduceStream:
             return
         if self._without_acks:
             self._answered_at_ms = self._clock.monotonic_ms()
-        if not self._requests and self._now_s() >= self._renew_at_s:
-            self._on_writable()
+        results: Results = []
         for result in response.partitions:
             entry = sent.batches.pop(TopicPartition(result.topic, result.partition), None)
             if entry is not None:
-                self._on_response(entry, result)
+                results.append((entry, result))
         # A broker that leaves out a partition in its response must not make it wait forever.
         for entry in sent.batches.values():
             missing = PartitionProduceResponse(error_code=RequestTimedOutError.error_code, base_offset=-1)
-            self._on_response(entry, missing)
+            results.append((entry, missing))
+        self._on_response(results)
 
     def _ended(self, call: Any, error: KafkaError | None) -> None:
         if call is self._call:

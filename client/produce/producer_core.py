@@ -283,7 +283,8 @@ class ProducerCore:
             return list(self._accumulator.unfinished())
 
         unfinished = self._alone(begin)
-        self._sender.wake()
+        if unfinished:
+            self._sender.wake()
         return chain.from_iterable(map(_until_done, unfinished))
 
     def end_flush(self, flush: Flush) -> None:

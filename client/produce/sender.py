@@ -4,6 +4,9 @@ All decisions are made in `_pump`. It runs after new records, responses or metad
 each broker's stream that is free a request with at most one batch per partition. While batches are unfinished, a
 regular tick checks for timeouts and for leaders that hang. A paused broker does not close its connections, so only new
 metadata shows that there is another leader.
+
+A request costs far more than a small record does. So while a broker has not answered, small batches wait briefly and
+then go out together. If one batch is urgent, the others go with it.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from ...proto.records.batch import HEADER_SIZE
 from ..arguments import REQUEST_SIZE_MAX
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
+from ..network.loop_thread import running_loop
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..network.wait_log import PATIENCE_MS
@@ -32,7 +36,7 @@ from .accumulator import Accumulator
 from .config import ProducerConfig
 from .failures import Failures
 from .partition_queue import PartitionQueue
-from .produce_stream import ProduceStream, SentBatch
+from .produce_stream import ProduceStream, Results, SentBatch
 from .producer_batch import ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
 from .transaction_manager import TransactionManager
@@ -117,6 +121,7 @@ class Sender:
         self._tick: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pump_due = False
+        self._has_unsent = False  # whether the last run of `_pump` has left batches waiting
         self._looked_at_s = 0.0
         self._completed: list[Callable[[], None]] = []
         self._loop = asyncio.get_running_loop()
@@ -127,7 +132,11 @@ class Sender:
 
     def wake(self) -> None:
         """Makes the sender look at the accumulator. It can be called from any thread."""
-        self._loop.call_soon_threadsafe(self.wake_here)
+        # Outside of a task, this may be a finalizer that has interrupted the loop just before it goes to sleep.
+        if running_loop() is self._loop and asyncio.current_task() is not None:
+            self.wake_here()
+        else:
+            self._loop.call_soon_threadsafe(self.wake_here)
 
     def wake_here(self) -> None:
         """Wakes the sender.
@@ -135,12 +144,16 @@ class Sender:
         Unlike `wake`, it must be called on the event loop. Several calls in one iteration have the effect of one.
         """
         if not self._pump_due and not self.closed:
-            self._pump_due = True
             partitions = len(self._accumulator.active)
             if partitions <= _FEW_PARTITIONS:
                 self._loop.call_soon(self._pump)
             else:
                 self._loop.call_at(self._looked_at_s + partitions * _PAUSE_PER_PARTITION_S, self._pump)
+            self._pump_due = True  # set last, in case Ctrl-C interrupts this call
+
+    def _on_writable(self) -> None:
+        if self._has_unsent:
+            self.wake_here()
 
     async def close(self, error: KafkaError) -> None:
         """Stops immediately. Everything unfinished fails with `error`."""
@@ -198,7 +211,7 @@ class Sender:
         now_ms = self._clock.monotonic_ms()
         if self._accumulator.active and self._tick is None:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
-        next_ms: int | None = None
+        due_times_ms: list[int] = []
         leaderless = False
         by_broker: dict[int, list[tuple[PartitionQueue, Leader]]] = {}
         outgoing: list[tuple[ProduceStream, BrokerAddress, list[tuple[SentBatch, Leader]]]] = []
@@ -212,7 +225,7 @@ class Sender:
                     continue
                 ready_at_ms = self._accumulator.ready_at_ms(queue)
                 if ready_at_ms > now_ms:
-                    next_ms = ready_at_ms if next_ms is None else min(next_ms, ready_at_ms)
+                    due_times_ms.append(ready_at_ms)
                 elif leader is None:
                     leaderless = True
                     self._note_missing(queue.topic_partition.topic)
@@ -224,12 +237,15 @@ class Sender:
                 if address is None:
                     leaderless = True
                 elif stream.retry_at_ms > now_ms:
-                    next_ms = stream.retry_at_ms if next_ms is None else min(next_ms, stream.retry_at_ms)
+                    due_times_ms.append(stream.retry_at_ms)
                     if stream.login_error is not None:
                         for queue, _ in queues:
                             queue.last_error = str(stream.login_error)
+                elif stream.gathers_until_ms > now_ms and not self._has_urgent(queues):
+                    due_times_ms.append(stream.gathers_until_ms)
                 elif stream.is_ready(address):
                     outgoing.append((stream, address, self._take(broker_id, queues)))
+            self._has_unsent = any(queue.waiting for queue in self._accumulator.active.values())
         self._looked_at_s = self._loop.time()
         for stream, address, taken in outgoing:
             self._send(stream, address, taken)
@@ -237,7 +253,10 @@ class Sender:
             self._deliver()
         if leaderless:
             self._metadata.want()
-        self._set_timer(now_ms, next_ms)
+        self._set_timer(now_ms, min(due_times_ms, default=None))
+
+    def _has_urgent(self, queues: list[tuple[PartitionQueue, Leader]]) -> bool:
+        return any(self._accumulator.is_urgent(queue) for queue, _ in queues)
 
     def _fail_for_lost_schemas(self) -> None:
         """Fails all unfinished batches. Registering the schemas again would not help, as they would get other ids."""
@@ -340,7 +359,7 @@ class Sender:
                 self._clock,
                 on_response=self._on_response,
                 on_broken=self._on_broken,
-                on_writable=self.wake_here,
+                on_writable=self._on_writable,
             )
             self._streams[broker_id] = stream
         return stream
@@ -364,7 +383,15 @@ class Sender:
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def _on_response(self, sent: SentBatch, response: PartitionProduceResponse) -> None:
+    def _on_response(self, results: Results) -> None:
+        for sent, response in results:
+            self._on_result(sent, response)
+        if self._accumulator.active:
+            # One iteration later, so that the tasks which get their results can first add their next records.
+            self._loop.call_soon(self.wake_here)
+        self._deliver()
+
+    def _on_result(self, sent: SentBatch, response: PartitionProduceResponse) -> None:
         queue, batch, attempt = sent
         code = ErrorCode.of(response.error_code)
         if self._config.acks == 0 and code is not ErrorCode.NONE:
@@ -383,9 +410,6 @@ class Sender:
                 self._backoff.reset()
             else:
                 self._on_error(queue, batch, code, response)
-        if self._accumulator.active:
-            self.wake_here()
-        self._deliver()
 
     def _on_error(
         self, queue: PartitionQueue, batch: ProducerBatch, code: ErrorCode, response: PartitionProduceResponse
@@ -521,7 +545,7 @@ class Sender:
             self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         if self._accumulator.active:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
-        self.wake_here()
+            self.wake_here()
 
     def _note_wait(self, now_ms: int) -> None:
         with self._accumulator.lock, self._accumulator.busy:
