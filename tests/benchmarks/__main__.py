@@ -81,11 +81,17 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
     if given.kafka and not given.publish and (klamm_only := [row.key for row in rows if row.klamm_only]):
         parser.error(f"Apache Kafka cannot run {', '.join(klamm_only)}")
     if given.publish:
-        if given.scale != 1 or given.before or given.settings:
-            parser.error("--publish cannot be combined with --scale, --before or --settings")
+        if given.scale != 1 or given.settings:
+            parser.error("--publish cannot be combined with --scale or --settings")
+        is_ordinary = keys == set(table.SETS["ordinary"])
+        if given.before and not is_ordinary:
+            parser.error("--publish can be combined with --before only for the rows 'ordinary'")
         is_page = keys <= set(table.SETS["page"]) and given.kafka and given.build == COMPILED
-        if not is_page and (given.kafka or keys != set(table.SETS["scaling"])):
-            parser.error("--publish needs the rows 'scaling', or rows of 'page' with --kafka --build compiled")
+        is_whole_set = is_ordinary or keys == set(table.SETS["scaling"])
+        if not is_page and (given.kafka or not is_whole_set):
+            parser.error(
+                "--publish needs the rows 'ordinary' or 'scaling', or rows of 'page' with --kafka --build compiled"
+            )
     return given, rows
 
 

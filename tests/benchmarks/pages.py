@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from benchmarks.builds import COMPILED, FOLDER
 from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
 from benchmarks.results import KAFKA, KLAMM, RowResult, load, number, save, spread
-from benchmarks.rows import everyday, scaling
-from benchmarks.table import BY_KEY, EVERYDAY, SETS
+from benchmarks.rows import everyday, ordinary, scaling
+from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
@@ -117,6 +117,8 @@ def publish(results: Results) -> None:
     try:
         if results.keys() == set(SETS["scaling"]):
             write_scaling(SCALING, results)
+        elif results.keys() == set(SETS["ordinary"]):
+            write_ordinary(PERFORMANCE, results)
         else:
             write_performance(PERFORMANCE, load(PENDING))
     except IncompleteError as error:
@@ -180,8 +182,12 @@ def _comparison(lines: Sequence[Line], results: Results, usual_rounds: int) -> I
             f"{line.name} ({', '.join(notes)})" if notes else line.name,
             unit,
             *map(spread, samples),
-            f"**{advantage:.2f}**" if advantage < 1 else number(advantage),
+            _advantage_text(advantage),
         )
+
+
+def _advantage_text(advantage: float) -> str:
+    return f"**{advantage:.2f}**" if advantage < 1 else number(advantage)
 
 
 def _other_losses(results: Results) -> str:
@@ -202,10 +208,32 @@ def _other_losses(results: Results) -> str:
     return "\n".join([f"{text} Klamm is behind in {len(losses)} of those{which}:", "", *losses[:LOSSES_NAMED_MAX]])
 
 
-def write_scaling(page: Path, results: Results) -> None:
-    """Writes both tables and the chart. :raises IncompleteError: a row has failed. Nothing is written."""
+def write_ordinary(page: Path, results: Results) -> None:
+    """Writes the table of the build that was measured. :raises IncompleteError: a row has failed."""
+    _refuse_failures(results)
+    lines = []
+    for row in ORDINARY:
+        cells = [row.title]
+        for measure in (ordinary.BOTH, ordinary.ELAPSED):
+            figures = results[row.key].figures
+            ours = median(figures[ordinary.figure(ordinary.SDK, measure)][KLAMM])
+            theirs = median(figures[ordinary.figure(ordinary.CONFLUENT, measure)][KLAMM])
+            cells += [number(ours), number(theirs), _advantage_text(theirs / ours)]
+        lines.append(cells)
+    head = ("program", "SDK, CPU µs", "Kafka client", "advantage", "SDK, elapsed µs", "Kafka client", "advantage")
+    first = results[ORDINARY[0].key]
+    conditions = f"Medians of {_rounds(first.rounds)}, {_conditions(first)}."
+    _replace(page, f"ordinary, {first.environment['build']}", [_table(head, lines), conditions])
+
+
+def _refuse_failures(results: Results) -> None:
     if failed := [key for key, result in results.items() if result.errors]:
         raise IncompleteError(f"these rows have failed: {' '.join(failed)}")
+
+
+def write_scaling(page: Path, results: Results) -> None:
+    """Writes both tables and the chart. :raises IncompleteError: a row has failed. Nothing is written."""
+    _refuse_failures(results)
     workers = results["workers"]
     conditions = f"Medians (lowest..highest) of {_rounds(workers.rounds)}, {_conditions(workers)}."
     head = ("in flight", "workers", "requests/s", "ratio", "broker, µs a request", "client, µs a request", "memory, MB")

@@ -18,6 +18,7 @@ from benchmarks.rows import (
     everyday,
     latency,
     migration,
+    ordinary,
     queues,
     recovery,
     registry,
@@ -68,6 +69,17 @@ EVERYDAY: Final = (
     Row("compaction", "compact a record", everyday.compaction, 1),
     Row("beside-compaction", "write beside a compaction", everyday.beside_compaction, 1),
 )
+ORDINARY: Final = (
+    _klamm_only("web", "50 tasks that each wait for their record", ordinary.web, 3),
+    _klamm_only("distant-web", "50 such tasks, over a link of 50 ms", ordinary.distant_web, 3),
+    _klamm_only("send-and-wait", "one thread that waits for each record", ordinary.send_and_wait, 3),
+    _klamm_only("round-trip", "one record to a consumer", ordinary.round_trip, 3),
+    _klamm_only("script", "a script that sends one record", ordinary.script, 3),
+    _klamm_only("bulk", "send without waiting", ordinary.bulk, 3),
+    _klamm_only("backlog", "read a backlog", ordinary.backlog, 3),
+    # This comes last, because the brokers are busy for a while when its topics are deleted.
+    _klamm_only("wide-round-trip", "one record to a consumer of 200 partitions", ordinary.wide_round_trip, 3),
+)
 SHARE: Final = (
     Row("share-1", "a share group, one broker", queues.share_group, 1, warm=True, alone=True),
     Row("share-3", "a share group, three brokers", queues.share_group, 3, warm=True, alone=True),
@@ -99,6 +111,7 @@ TABLES: Final = (
 ROWS: Final = (
     *COMPARISON,
     *EVERYDAY,
+    *ORDINARY,
     *SHARE,
     _klamm_only("sdk-consumer", "the SDK's consumer beside confluent-kafka", throughput.sdk_consumer, 1, alone=True),
     _klamm_only("typed", "pydantic events, beside confluent-kafka", typed_events.beside_confluent, 0),
@@ -123,7 +136,7 @@ ROWS: Final = (
 )
 BY_KEY: Final = {row.key: row for row in ROWS}
 SETS: Final = {
-    "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk", "service"),
+    "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk", "web", "service"),
     "page": (
         *(row.key for row in COMPARISON + EVERYDAY),
         "share-3",
@@ -138,6 +151,7 @@ SETS: Final = {
         for name, rows in {
             "comparison": COMPARISON,
             "everyday": EVERYDAY,
+            "ordinary": ORDINARY,
             "share": SHARE,
             "tables": TABLES,
             "bucket": BUCKET,

@@ -10,6 +10,8 @@ import pytest
 from benchmarks import pages, results
 from benchmarks.__main__ import parse_arguments
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult
+from benchmarks.rows import ordinary
+from benchmarks.table import SETS
 
 
 def test_samples_are_compared_within_their_round() -> None:
@@ -57,6 +59,19 @@ def test_a_page_needs_all_rows_from_one_machine_and_build(page: Path) -> None:
     assert results.load(page.with_suffix(".json")) == published
 
 
+def test_ordinary_programs_are_published_for_each_build_without_the_earlier_commit(page: Path) -> None:
+    start = results.load(page.with_suffix(".json"))["start"]
+    for build, sdk_us in (("pure", 40.0), ("compiled", 10.0)):
+        figures = {
+            ordinary.figure(library, measure): {KLAMM: [time_us], BEFORE: [999.0]}
+            for library, time_us in ((ordinary.SDK, sdk_us), (ordinary.AIOKAFKA, 20.0))
+            for measure in (ordinary.BOTH, ordinary.ELAPSED)
+        }
+        result = replace(start, figures=figures, environment={**start.environment, "build": build})
+        pages.write_ordinary(page, dict.fromkeys(SETS["ordinary"], result))
+    assert page.read_text().index("| 40 | 20 | **0.50** |") < page.read_text().index("| 10 | 20 | 2 |")
+
+
 @pytest.mark.parametrize(
     "words",
     [
@@ -67,6 +82,8 @@ def test_a_page_needs_all_rows_from_one_machine_and_build(page: Path) -> None:
         "--publish --kafka --build compiled --scale 0.5",
         "--publish scaling --setting num.partitions=2",
         "--publish workers",
+        "--publish web",
+        "--publish scaling --before HEAD",
     ],
 )
 def test_arguments_that_do_not_fit_together_are_refused(words: str) -> None:
