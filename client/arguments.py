@@ -110,7 +110,7 @@ class ProducerArguments(_RecordClientArguments[V, K], total=False):
     max_batch_size: Annotated[int | None, _optional(_integer(16_384, most=REQUEST_SIZE_MAX))]
     """aiokafka's name for `batch_size`."""
     linger_ms: Annotated[int, _integer(0)]
-    """How long a batch waits for more records. Even with 0, a small batch waits for up to 10 ms while its broker has
+    """How long a batch waits for more records. Even with 0, a small batch waits for up to 15 ms while its broker has
     not answered the previous request, unless you call `flush` or set `acks=0`."""
     buffer_memory: Annotated[int, _integer(33_554_432, least=1)]
     """Bytes for records that wait to be sent."""

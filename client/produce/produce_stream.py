@@ -40,8 +40,10 @@ from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
 
-GATHER_MS_MAX: Final = 10
-"""How long after a request small batches wait for its response. A slow link or a stuck partition adds no more delay."""
+GATHER_MS_MAX: Final = 15
+"""How long after a request small batches wait for its response. A slow link or a stuck partition adds no more delay.
+If this were less than a busy broker needs to respond, that broker would get more requests, and become slower still.
+"""
 _LOGIN_MS_MAX: Final = 30_000
 _PATIENCE_S: Final = 5.0
 """How long logins may fail before the requests that wait to be repeated are failed."""
