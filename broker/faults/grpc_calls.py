@@ -118,10 +118,22 @@ class StreamedFetchCall(UnaryCall):
         self._positions = positions
 
     async def refuse(self, rule: FaultRule) -> Any:
+        self._forget_failed(rule)
+        return await super().refuse(rule)
+
+    def with_error(self, response: Any, rule: FaultRule) -> Any:
+        """Returns the response with the error, also for selected partitions that it left out as unchanged."""
+        self._forget_failed(rule)
+        if not isinstance(response, EndedCall):
+            listed = {(result.topic, result.partition) for result in response.partitions}
+            unlisted = without(self._api, self._request, lambda *partition: partition in listed)
+            add_refused(self._api, unlisted, response, error_of(rule), rule.fails)
+        return super().with_error(response, rule)
+
+    def _forget_failed(self, rule: FaultRule) -> None:
         for partition in tuple(self._positions.wanted):
             if rule.fails(*partition):
                 self._positions.forget(partition)  # as after a real error
-        return await super().refuse(rule)
 
 
 def _with_metadata_error(response: broker_pb2.MetadataResponse, rule: FaultRule) -> broker_pb2.MetadataResponse:

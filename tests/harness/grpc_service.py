@@ -57,10 +57,11 @@ def grpc_service(
     marker_writer: Any = NOBODY,
     authorization: Authorization | None = None,
     image: Callable[[], MetadataImage] = NOBODY,
+    quotas: ClientQuotas | None = None,
 ) -> BrokerService:
     """Without an `authorization` everybody may do everything; with one, the rules of `image` count."""
     authorizer = Authorizer(authorization or Authorization(), image, FakeClock())
-    quotas = ClientQuotas(image or MetadataImage.empty, FakeClock())
+    quotas = quotas or ClientQuotas(image or MetadataImage.empty, FakeClock())
     commands = commands or SimpleNamespace(image=image or MetadataImage.empty)
     memory = GrpcMemory(getattr(replica_manager, "large_responses", None) or LargeResponses(FakeClock()))
     return BrokerService(

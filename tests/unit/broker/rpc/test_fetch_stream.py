@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,9 +12,17 @@ import pytest
 from harness.grpc_service import Call, grpc_service
 from harness.three_replicas import manager, partition, produce, simulated, topic
 from klamm.broker.access.partitions import ClientPartitions
+from klamm.broker.faults.grpc_calls import StreamedFetchCall
 from klamm.broker.replication.fetch_positions import RECHECK_MS
+from klamm.broker.security.client_quotas import ClientQuotas
+from klamm.broker.security.sasl.exchange import LoginError
+from klamm.cluster.image import MetadataImage
+from klamm.cluster.records import client_quota_record
+from klamm.cluster.security.quotas import USER
+from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto.broker_pb2 import FetchRequest, PartitionFetchResponse
 from klamm.proto.errors import ErrorCode, ThrottlingQuotaExceededError
+from klamm.proto.identifiers import MetadataOffset
 from simulator.worlds.replicas import ReplicaWorld
 
 LONG_MS = 200_000
@@ -22,16 +31,20 @@ LONG_MS = 200_000
 class Client:
     """One stream to broker 1. Each topic has one partition."""
 
-    def __init__(self, cluster: ReplicaWorld) -> None:
+    def __init__(self, cluster: ReplicaWorld, quotas: ClientQuotas | None = None) -> None:
         commands = SimpleNamespace(image=lambda: cluster.image)
-        self.service = grpc_service(commands=commands, replica_manager=manager(cluster, 1))
-        self._requests: asyncio.Queue[FetchRequest] = asyncio.Queue()
+        self.service = grpc_service(commands=commands, replica_manager=manager(cluster, 1), quotas=quotas)
+        self._requests: asyncio.Queue[FetchRequest | None] = asyncio.Queue()
         call: Any = Call()
         self.responses: Any = self.service.FetchStream(self._sent(), call)
 
     async def _sent(self) -> AsyncIterator[FetchRequest]:
-        while True:
-            yield await self._requests.get()
+        while (request := await self._requests.get()) is not None:
+            yield request
+        raise LoginError("the login has ended")  # as `LoginGuard` does
+
+    def end_login(self) -> None:
+        self._requests.put_nowait(None)
 
     def send(self, *topics: str, offset: int = 0, forget: Sequence[str] = (), **settings: Any) -> None:
         defaults: dict[str, Any] = {"min_bytes": 1, "max_bytes": 10**6}
@@ -171,5 +184,66 @@ def test_a_stream_with_more_partitions_than_its_users_share_is_refused() -> None
         with pytest.raises(ThrottlingQuotaExceededError):
             await client.fetch(*"cdef")
         assert not budget.total
+
+    simulated(test)
+
+
+def test_the_end_of_the_login_ends_the_wait_and_frees_the_partitions() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        client = await caught_up(cluster)
+        response = await client.waiting()
+        client.end_login()
+        assert not await response
+        await produce(cluster, 1, name="a")
+        with pytest.raises(LoginError):
+            await client.fetch()
+        assert not client.service.memory.fetch_partitions.total
+        assert not partition(cluster, 1, "b").fetches.fetches
+
+    simulated(test)
+
+
+def test_records_that_a_quota_holds_back_come_later_without_being_named_again() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        now_s = asyncio.get_running_loop().time
+        clock: Any = SimpleNamespace(monotonic_ms=lambda: round(now_s() * 1000))
+        quota = client_quota_record(((USER, None),), "consumer_byte_rate", 1000)
+        image = MetadataImage.empty().replay([quota], MetadataOffset(1))
+        await topic(cluster, "a", replicas=(1,), retention_ms="-1")
+        for value in (bytes(40_000), b"held back"):
+            await produce(cluster, 1, value, name="a")
+        client = Client(cluster, ClientQuotas(lambda: image, clock))
+        assert b"held back" not in (await client.fetch("a"))["a"].records
+        assert not (await client.fetch("a", offset=1))["a"].records
+        await asyncio.sleep(40)
+        assert b"held back" in (await client.fetch())["a"].records
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("result", ["nothing", "offsets", "records"])
+def test_an_error_injected_after_the_work_is_sent_and_its_partition_forgotten(
+    result: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rule = FaultRule(Selector(topic="a"), Action(kind="error", error="NOT_LEADER_OR_FOLLOWER"))
+
+    async def test(cluster: ReplicaWorld) -> None:
+        client = await caught_up(cluster)
+        fetch_on = client.service._fetch_on
+
+        async def fail_once(stream: Any, view: Any, context: Any, request: FetchRequest) -> Any:
+            monkeypatch.setattr(client.service, "_fetch_on", fetch_on)
+            call = StreamedFetchCall(request, stream.positions, partial(fetch_on, stream, view, context))
+            return call.with_error(await call.start(), rule)
+
+        monkeypatch.setattr(client.service, "_fetch_on", fail_once)
+        if result == "records":
+            await produce(cluster, 1, name="a")
+        client.send(*(["a"] if result == "offsets" else []))
+        [failed] = (await anext(client.responses)).partitions
+        assert (failed.topic, failed.error_code, failed.records) == ("a", ErrorCode.NOT_LEADER_OR_FOLLOWER, b"")
+        for name in "ab":
+            await produce(cluster, 1, name=name)
+        assert list(await client.fetch()) == ["b"]
 
     simulated(test)
