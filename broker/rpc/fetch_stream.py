@@ -21,7 +21,7 @@ from .client_memory import GrpcConnection
 
 
 class FetchStream:
-    """One task runs `read`, and another one answers each request that `next_request` returns."""
+    """One task runs `receive`, and another one answers each request that `next_request` returns."""
 
     def __init__(self, positions: FetchPositions, connection: GrpcConnection, budget: Budget[GrpcConnection]) -> None:
         """Prepares to serve one stream, whose partitions count against `budget`."""
@@ -34,7 +34,7 @@ class FetchStream:
         self._error: Exception | None = None
         self._release_response: Callable[[], None] | None = None
 
-    async def read(self, requests: AsyncIterator[broker_pb2.FetchRequest]) -> None:
+    async def receive(self, requests: AsyncIterator[broker_pb2.FetchRequest]) -> None:
         """Receives requests until the client has sent its last one, a guard refuses one, or the login ends."""
         try:
             async with read(requests) as arriving:

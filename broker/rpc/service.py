@@ -158,6 +158,8 @@ class BrokerService(
         self._listeners = listeners
         self._large_batches = LargeBatches()
         self._streams: dict[ProduceStream | ServedFetchStream, None] = {}  # a shutdown ends the oldest first
+        # Once set, new fetch streams end at once: consumers reopen theirs, which would hold up the shutdown. Nothing
+        # waits for it; it is an event so that the services of all listeners can share it.
         self._stopping = asyncio.Event()
 
     def share_state_of(self, first: BrokerService) -> None:
@@ -368,7 +370,7 @@ class BrokerService(
         connection = self.memory.of(context.peer())
         stream = ServedFetchStream(client.partitions.new_positions(), connection, self.memory.fetch_partitions)
         self._streams[stream] = None
-        reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="fetch-stream-reader")
+        reader = asyncio.create_task(connection.run_timed(stream.receive, requests), name="fetch-stream-reader")
 
         def close(_: object = None) -> None:
             self._streams.pop(stream, None)

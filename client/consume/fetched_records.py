@@ -7,9 +7,8 @@ loop or a deserializer, are held by their partition until they are handed out.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from functools import partial
-from itertools import repeat
 
 from ...proto.build_info import IS_COMPILED
 from ...proto.errors import KafkaError
@@ -164,13 +163,18 @@ class FetchedRecords:
             reader = CursorReader() if IS_COMPILED else CodecReader()
         with self._assignment.lock:
             to_fetch = self._ask_for(only)
-            for position, shares in self._turns(records_max, only, evenly=evenly):
+            order = self._assignment.order
+            # An ordinary poll makes no list, because it often needs only the first of many positions.
+            chosen = self._choose(records_max, only, evenly=evenly) if only or evenly else None
+            turns = len(order if chosen is None else chosen)
+            for turn in range(turns):
+                position = next(iter(order.values())) if chosen is None else chosen[turn]
                 if not self._is_readable(position, only):
                     self._end_turn(position)
                     continue
                 partition = position.topic_partition
                 before = caller.taken[partition] = Place.of(position)
-                wanted = math.ceil(remaining / shares)
+                wanted = math.ceil(remaining / (turns - turn)) if evenly else remaining
                 try:
                     records = position.take(wanted, reader, check_crc=self._config.check_crcs)
                 except KafkaError as error:
@@ -201,24 +205,13 @@ class FetchedRecords:
         self._last_polled = polled
         return polled
 
-    def _turns(self, records_max: int, only: Only, *, evenly: bool) -> Iterator[tuple[PartitionPosition, int]]:
-        """Returns the positions to read, each with the number of positions that share what is left of the poll.
-
-        The caller must end each turn before it asks for the next. This is no generator, because Python would ignore a
-        Ctrl-C that arrives while it closes an unfinished one.
-        """
-        order = self._assignment.order
-        if not only and not evenly:
-            return zip(iter(self._first_in_order, None), repeat(1, len(order)), strict=False)
-        readable = [position for position in order.values() if self._is_readable(position, only)]
+    def _choose(self, records_max: int, only: Only, *, evenly: bool) -> list[PartitionPosition]:
+        """Returns the positions to read, in the order of their turns."""
+        readable = [position for position in self._assignment.order.values() if self._is_readable(position, only)]
         if not evenly:
-            return zip(readable, repeat(1))
+            return readable
         # The fullest come last, and get what the others leave of their shares.
-        chosen = sorted(readable[:records_max], key=lambda position: position.buffered_bytes)
-        return zip(chosen, range(len(chosen), 0, -1), strict=True)
-
-    def _first_in_order(self) -> PartitionPosition | None:
-        return next(iter(self._assignment.order.values()), None)
+        return sorted(readable[:records_max], key=lambda position: position.buffered_bytes)
 
     def _end_turn(self, position: PartitionPosition) -> None:
         if position.has_data:
