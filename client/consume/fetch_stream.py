@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -58,7 +59,7 @@ _Changes = dict[TopicPartition, _Wanted | None]
 
 
 class FetchStream:
-    """One call, which is replaced if it breaks. It runs on the consumer's event loop.
+    """One call, which is replaced if it breaks, and before its login ends. It runs on the consumer's event loop.
 
     Methods that take or return positions need the consumer's lock.
     """
@@ -69,24 +70,28 @@ class FetchStream:
         cluster: ClusterClient,
         settings: FetchRequest,
         on_response: Callable[[FetchStream, FetchResponse], None],
-        on_broken: Callable[[FetchStream, KafkaError], None],
+        on_ended: Callable[[FetchStream, KafkaError | None], None],
     ) -> None:
         """Opens the stream. Cancel `task` to close it.
 
         :param settings: a request without partitions, of which all requests are copies
         :param on_response: must pass each response to `results_of`
+        :param on_ended: gets the error, or None if the stream has ended to make way for one with a later login
         """
         self.broker_id: Final = broker_id
         self._cluster = cluster
         self._settings = settings
         self._on_response = on_response
-        self._on_broken = on_broken
+        self._on_ended = on_ended
         self._wanted: dict[TopicPartition, _Wanted] = {}  # what the broker will know after all changes
         self._known: dict[TopicPartition, _Wanted] = {}  # what it knew after its last response
         self._unanswered: deque[_Changes] = deque()
         self._unsent: _Changes = {}
         self._has_new_partitions = False
         self._has_found_nothing = False
+        self._is_open = False  # False during the login, and after the last request
+        self._loop = asyncio.get_running_loop()
+        self._renew_at_s = math.inf  # of the login with which the call was opened
         self._request_due = asyncio.Event()
         self._waits_since_ms = cluster.clock.monotonic_ms()
         self.answered_at_ms = 0  # the wall time of the last response
@@ -116,8 +121,8 @@ class FetchStream:
         return position.fetching == self.broker_id and not position.is_dropped
 
     def waited_ms(self, now_ms: int) -> int:
-        """Returns for how long the broker has owed its next response, or 0."""
-        return now_ms - self._waits_since_ms if self._unanswered or not self.answered_at_ms else 0
+        """Returns for how long the broker has owed a login, a response or the end of the stream, or 0."""
+        return now_ms - self._waits_since_ms if self._unanswered or not self._is_open else 0
 
     def results_of(self, response: FetchResponse) -> list[tuple[PartitionPosition, PartitionFetchResponse, bytes]]:
         """Returns the results that still fit their positions, each with its records."""
@@ -148,14 +153,15 @@ class FetchStream:
         await self._request_due.wait()  # an eager task must not report a failure before the constructor has returned
         try:
             await self._exchange(await self._open())
-            self._on_broken(self, NetworkError(f"broker {self.broker_id} closed the stream"))
+            failure = NetworkError(f"broker {self.broker_id} closed the stream") if self._is_open else None
+            self._on_ended(self, failure)
         except grpc.RpcError as error:
-            self._on_broken(self, translate(error))
+            self._on_ended(self, translate(error))
         except KafkaError as error:
-            self._on_broken(self, error)
+            self._on_ended(self, error)
         except Exception as error:  # the outermost frame of the task
             logger.exception("fetch_stream_failed broker=%d", self.broker_id)
-            self._on_broken(self, NetworkError(repr(error)))
+            self._on_ended(self, NetworkError(repr(error)))
 
     async def _open(self) -> Any:
         cluster = self._cluster
@@ -165,10 +171,15 @@ class FetchStream:
         if cluster.channels.logs_in:
             # Unlike a stream, a single call logs in if that is due, and again if it is refused.
             await cluster.call_broker(self.broker_id, "GetMetadata", MetadataRequest(), _LOGIN_MS_MAX)
+        self._renew_at_s = cluster.channels.renew_at_s(address)
+        self._is_open = True
         return cluster.channels.stub(address).FetchStream(wait_for_ready=False)
 
     async def _exchange(self, call: Any) -> None:
         clock = self._cluster.clock
+        renewal = None
+        if self._renew_at_s < math.inf:
+            renewal = self._loop.call_at(self._renew_at_s, self._end_requests)
         writer = asyncio.create_task(self._write(call))
         try:
             while (response := await call.read()) is not grpc.aio.EOF:
@@ -178,8 +189,17 @@ class FetchStream:
                 self._on_response(self, response)
                 del response  # an idle stream must not keep its records
         finally:
+            if renewal is not None:
+                renewal.cancel()
             call.cancel()
             await end_tasks(writer)
+
+    def _end_requests(self) -> None:
+        """Makes the broker end the stream, after it has answered the requests that it has."""
+        if not self._unanswered:
+            self._waits_since_ms = self._cluster.clock.monotonic_ms()
+        self._is_open = False
+        self._request_due.set()
 
     async def _write(self, call: Any) -> None:
         broker_waits = self._settings.max_wait_ms >= _EMPTY_WAIT_MS and self._settings.min_bytes > 0
@@ -191,6 +211,9 @@ class FetchStream:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(_EMPTY_WAIT_MS / 1000):
                             await self._request_due.wait()
+                if not self._is_open:
+                    await call.done_writing()
+                    return
                 unanswered_max = _UNANSWERED_MAX if self._has_new_partitions else 1
                 if self._wanted and len(self._unanswered) < unanswered_max:
                     await call.write(self._next_request())
@@ -198,6 +221,9 @@ class FetchStream:
     def _next_request(self) -> FetchRequest:
         request = FetchRequest()
         request.CopyFrom(self._settings)
+        # A wait that outlasted the login would begin again on each new stream, and could hold records back forever.
+        until_renewal_ms = max(0.0, self._renew_at_s - self._loop.time()) * 1000
+        request.max_wait_ms = math.ceil(min(request.max_wait_ms, until_renewal_ms))
         changes = dict(islice(self._unsent.items(), PARTITIONS_PER_REQUEST_MAX))
         for partition, wanted in changes.items():
             del self._unsent[partition]

@@ -67,7 +67,7 @@ class Fetcher:
         self.isolation_level = ISOLATION_LEVELS[config.isolation_level]
         self._loop = asyncio.get_running_loop()
         self._streams: dict[int, FetchStream] = {}
-        self._stream_tasks: set[asyncio.Task[None]] = set()  # includes those of broken streams, until they have ended
+        self._stream_tasks: set[asyncio.Task[None]] = set()  # includes those of replaced streams, until they have ended
         self._resets: dict[asyncio.Task[None], dict[TopicPartition, int]] = {}
         self._metadata = MetadataRefresher(cluster, self.wake_here)
         self._backoff = client_backoff(cluster.random)
@@ -237,7 +237,7 @@ class Fetcher:
             max_bytes=self._config.fetch_max_bytes,
             isolation_level=self.isolation_level,  # type: ignore[arg-type]
         )
-        stream = FetchStream(broker_id, self._cluster, settings, self._on_response, self._on_broken)
+        stream = FetchStream(broker_id, self._cluster, settings, self._on_response, self._on_ended)
         self._streams[broker_id] = stream
         self._stream_tasks.add(stream.task)
         stream.task.add_done_callback(self._stream_tasks.discard)
@@ -259,17 +259,17 @@ class Fetcher:
             self._plan([position for position, _, _ in results if position.fetching is None])
         self._on_data()
 
-    def _on_broken(self, stream: FetchStream, error: KafkaError) -> None:
+    def _on_ended(self, stream: FetchStream, error: KafkaError | None) -> None:
         if self._streams.get(stream.broker_id) is not stream:
             return
         del self._streams[stream.broker_id]
-        retry_at_ms = self._clock.monotonic_ms() + int(self._backoff.next_ms())
+        retry_at_ms = 0 if error is None else self._clock.monotonic_ms() + int(self._backoff.next_ms())
         with self._lock:
             waiting = stream.positions()
             for position in waiting:
                 position.fetching = None
                 position.retry_at_ms = retry_at_ms
-        if waiting:
+        if waiting and error is not None:
             self._cluster.waits.failed(f"to read from broker {stream.broker_id}", error)
             self._metadata.want(urgent=True)
         self.wake_here()
@@ -358,17 +358,24 @@ class Fetcher:
 
     async def _reset(self, wanted: dict[TopicPartition, int]) -> None:
         with self._lock:
-            generations = {
-                topic_partition: position.generation
+            asked = {
+                topic_partition: (position, position.generation)
                 for topic_partition, timestamp in wanted.items()
                 # If this is False, the user has called seek() in the meantime, and that takes precedence.
                 if (position := self._positions.get(topic_partition)) is not None and position.reset == timestamp
             }
 
+        def unmoved(topic_partition: TopicPartition) -> PartitionPosition | None:
+            # A partition that was dropped and assigned again has a new position, whose generations begin again.
+            position = self._positions.get(topic_partition)
+            if position is not None and (position, position.generation) == asked.get(topic_partition):
+                return position
+            return None
+
         def on_found(topic_partition: TopicPartition, start: OffsetAndTimestamp | None) -> None:
             with self._lock:
-                position = self._positions.get(topic_partition)
-                if position is not None and position.generation == generations.get(topic_partition) and start:
+                position = unmoved(topic_partition)
+                if position is not None and start:
                     position.reset_to(start.offset)
             del wanted[topic_partition]  # so that it can be looked up again without waiting for the others
             self.wake_here()
@@ -384,17 +391,14 @@ class Fetcher:
             )
         except KafkaError as error:
             logger.info("offset_reset_failed error=%s", error)
-            if not error.retriable:
-                self._report(wanted, error)
-
-    def _report(self, partitions: dict[TopicPartition, int], error: KafkaError) -> None:
-        with self._lock:
-            for topic_partition in partitions:
-                position = self._positions.get(topic_partition)
-                if position is not None and position.reset is not None:
-                    position.error = error  # after poll() has raised it, the lookup is tried again
-                    self._assignment.offer(position)
-        self._on_data()
+            if error.retriable:
+                return
+            with self._lock:
+                for position in map(unmoved, wanted):
+                    if position is not None:
+                        position.error = error  # after poll() has raised it, the lookup is tried again
+                        self._assignment.offer(position)
+            self._on_data()
 
     def _on_tick(self) -> None:
         self._tick = None
@@ -404,6 +408,6 @@ class Fetcher:
         for stream in tuple(self._streams.values()):
             if stream.waited_ms(now_ms) > self._config.fetch_max_wait_ms + self._config.request_timeout_ms:
                 stream.task.cancel()
-                self._on_broken(stream, RequestTimedOutError("no response in time"))
+                self._on_ended(stream, RequestTimedOutError("no response in time"))
         self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         self.wake_here()

@@ -771,3 +771,53 @@ def test_a_closed_consumer_says_so() -> None:
             await consumer.poll()
 
     run(body, "orders")
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_slow_lookup_does_not_affect_a_partition_that_was_assigned_again(
+    fails: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began = asyncio.Event()
+    may_end = asyncio.Event()
+
+    async def slow_once(*given: Any, **named: Any) -> None:
+        monkeypatch.setattr(fetcher, "look_up_offsets", look_up_offsets)
+        began.set()
+        await may_end.wait()
+        if fails:
+            raise InvalidRequestError("about the old position")
+        await look_up_offsets(*given, **named)
+
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        consumer.assign([ORDERS])
+        consumer.seek_to_end(ORDERS)
+        await began.wait()
+        consumer.assign([])
+        consumer.assign([ORDERS])
+        consumer.seek_to_beginning(ORDERS)
+        may_end.set()
+        assert await consumer.position(ORDERS) == 0
+        assert offsets(await read(consumer, 10)) == list(range(10))
+
+    monkeypatch.setattr(fetcher, "look_up_offsets", slow_once)
+    run(body, records=10)
+
+
+def test_a_stream_that_never_sent_a_request_is_not_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+    opened: list[fetch_stream.FetchStream] = []
+    open_call = fetch_stream.FetchStream._open
+
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        async def pause_and_open(stream: fetch_stream.FetchStream) -> Any:
+            consumer.pause(ORDERS)
+            await until(lambda: not stream.positions())
+            assert stream.waited_ms(2**62), "a login that hangs does count"
+            opened.append(stream)
+            return await open_call(stream)
+
+        monkeypatch.setattr(fetch_stream.FetchStream, "_open", pause_and_open)
+        consumer.assign([ORDERS])
+        await until(lambda: bool(opened))
+        assert opened[0].waited_ms(2**62) == 0
+
+    run(body)

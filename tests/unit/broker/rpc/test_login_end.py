@@ -33,6 +33,7 @@ from klamm.broker.security.login_token import LoginTokens
 from klamm.broker.security.sasl.exchange import LoginError
 from klamm.broker.transactions.producer_session import Liveness, ProducerSession
 from klamm.client import AsyncAdmin, AsyncConsumer
+from klamm.client.consume.fetcher import Fetcher
 from klamm.client.network import login as client_login
 from klamm.client.network.coordinator import CoordinatorClient
 from klamm.client.network.login import ClientLogin
@@ -554,4 +555,37 @@ def test_the_session_of_a_producer_logs_in_at_a_coordinator_that_refuses_its_tok
             response = await coordinator.stay_connected("HoldProducerSession", lambda: heartbeat, 3)
         assert response.error_code == ErrorCode.PRODUCER_FENCED
 
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.job("slow")
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_consumer_replaces_its_stream_before_its_login_ends(
+    is_paused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its fetches would wait for longer than a login lasts, and must still return the few records that there are."""
+    errors: list[Exception | None] = []
+    on_ended = Fetcher._on_ended
+
+    def noted(fetcher: Fetcher, stream: Any, error: Any) -> None:
+        errors.append(error)
+        on_ended(fetcher, stream, error)
+
+    async def test(served: Served) -> None:
+        settings = {"bootstrap_servers": served.address, **login_of("PLAIN")}
+        waits: dict[str, Any] = {} if is_paused else {"fetch_min_bytes": 10**6, "fetch_max_wait_ms": 20_000}
+        consumer = AsyncConsumer("t", auto_offset_reset="earliest", **waits, **settings)
+        async with AsyncProducer(acks=1, **settings) as producer, consumer, asyncio.timeout(15):
+            for offset in range(2):
+                await producer.send_and_wait("t", b"1")
+                assert (await anext(consumer)).offset == offset
+                if is_paused:
+                    consumer.pause(TopicPartition("t", 0))
+                await soon(lambda: errors)
+                consumer.resume(TopicPartition("t", 0))
+        assert set(errors) == {None}
+
+    monkeypatch.setattr(Fetcher, "_on_ended", noted)
+    monkeypatch.setattr(logins, "LIFETIME_MS_MAX", 4_000)
+    monkeypatch.setattr(client_login, "_RENEWED_AFTER", 0.2)  # leaves time to spare on a busy machine
     run(tmp_path, SASL, test)
