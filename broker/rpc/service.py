@@ -47,6 +47,7 @@ from ..replication.replica_manager import ReplicaManager
 from ..replication.transactions.verification import ProducerTransaction
 from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
+from ..security.sasl.exchange import LoginError
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
@@ -357,9 +358,9 @@ class BrokerService(
                 context, ErrorCode.INVALID_REQUEST, f"a request may name {PARTITIONS_PER_REQUEST_MAX} partitions"
             )
         peer = context.peer()
-        return await self._fetch(
-            self._parts.seen_by(context), peer, request, partial(self.hold_response, context, peer)
-        )
+        client = self._parts.seen_by(context)
+        unless_revoked = self._revocation_check(context)
+        return unless_revoked(await self._fetch(client, peer, request, partial(self.hold_response, context, peer)))
 
     async def FetchStream(
         self, requests: AsyncIterator[broker_pb2.FetchRequest], context: Context
@@ -368,6 +369,7 @@ class BrokerService(
             return
         client = self._parts.seen_by(context)
         connection = self.memory.of(context.peer())
+        unless_revoked = self._revocation_check(context)
         stream = ServedFetchStream(client.partitions.new_positions(), connection, self.memory.fetch_partitions)
         self._streams[stream] = None
         reader = asyncio.create_task(connection.run_timed(stream.receive, requests), name="fetch-stream-reader")
@@ -382,10 +384,22 @@ class BrokerService(
         try:
             while (request := await stream.next_request()) is not None:
                 self._parts.callers.saw(context, client.called, client.client.principal, self._parts.listener)
-                yield await self._fetch_on(stream, client, context, request)
+                yield unless_revoked(await self._fetch_on(stream, client, context, request))
                 stream.release_response()
         finally:
             close()
+
+    def _revocation_check(self, context: Context) -> Callable[[broker_pb2.FetchResponse], broker_pb2.FetchResponse]:
+        """Returns a function that withholds a response if the user or its password was removed during the wait."""
+        logins = self._parts.logins
+        is_revoked = None if logins is None else logins.watch(context)
+
+        def unless_revoked(response: broker_pb2.FetchResponse) -> broker_pb2.FetchResponse:
+            if is_revoked is not None and is_revoked():
+                raise LoginError("the login has ended")
+            return response
+
+        return unless_revoked
 
     async def _fetch_on(
         self, stream: ServedFetchStream, client: ClientView, _: Context, request: broker_pb2.FetchRequest, /

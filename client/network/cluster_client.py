@@ -220,7 +220,8 @@ class ClusterClient:
         if is_kafka_port and await self._switch_to_grpc_ports():
             return await self._first_metadata(request)
         asked = ", ".join(str(address) for address in self._candidates())
-        message = f"no broker responds at {asked}: {errors[-1]}"
+        problem = "the login is refused" if isinstance(errors[-1], _NOT_LET_IN) else "no broker responds"
+        message = f"{problem} at {asked}: {errors[-1]}"
         if not self.cache.brokers:
             message += _advice(message, has_tls=self._config.has_tls)
         if not self.cache.brokers and all(isinstance(error, NotGrpcError) for error in errors):

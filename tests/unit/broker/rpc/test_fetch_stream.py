@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
@@ -245,5 +246,32 @@ def test_an_error_injected_after_the_work_is_sent_and_its_partition_forgotten(
         for name in "ab":
             await produce(cluster, 1, name=name)
         assert list(await client.fetch()) == ["b"]
+
+    simulated(test)
+
+
+@pytest.mark.parametrize("is_stream", [True, False])
+def test_a_waiting_fetch_of_a_deleted_user_gets_no_records(is_stream: bool) -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, "a", replicas=(1,))
+        client = Client(cluster)
+        call: Any = Call()
+        identity = client.service.parts.seen_by(call).client
+        deleted = asyncio.Event()
+        logins: Any = SimpleNamespace(client=lambda _: identity, watch=lambda _: deleted.is_set, listener=None)
+        client.service._parts = replace(client.service.parts, logins=logins)
+        response: asyncio.Task[Any]
+        if is_stream:
+            await client.fetch("a")
+            response = await client.waiting()
+        else:
+            request = FetchRequest(min_bytes=1, max_bytes=1000, max_wait_ms=LONG_MS)
+            request.partitions.add(topic="a", current_leader_epoch=-1, last_fetched_epoch=-1, partition_max_bytes=1000)
+            response = asyncio.create_task(client.service.Fetch(request, call))
+            await asyncio.sleep(0.01)
+        deleted.set()
+        await produce(cluster, 1, name="a")
+        with pytest.raises(LoginError):
+            await response
 
     simulated(test)
