@@ -181,6 +181,7 @@ class FetchedRecords:
                     if position.awaits_committed:
                         self._look_up()  # again, because this is the error of the last attempt
                     if not polled:
+                        self._end_turn(position)  # a lasting error must not starve the other partitions
                         raise
                     position.error = error  # for the next poll, after the records before it
                     del caller.taken[partition]

@@ -210,6 +210,7 @@ class Fetcher:
             position.seek(None, reset=EARLIEST)
             return
         position.error = OffsetOutOfRangeError(reason)
+        position.replaced_topic_id = position.topic_id
         self._loop.call_soon(self._on_data)
 
     def _start_fetch(self, position: PartitionPosition, leader: Leader) -> None:

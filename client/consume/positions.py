@@ -92,6 +92,7 @@ class PartitionPosition:
         self.reset = reset  # EARLIEST or LATEST if the offset must be looked up before fetching
         self.last_fetched_epoch: int | None = None
         self.topic_id: UUID | None = None  # the topic that data was fetched from since the last change of position
+        self.replaced_topic_id: UUID | None = None  # an error has told the program that this topic is gone
         self.paused = False
         self.generation = 0
         self.moves = 0  # grows with each change of position other than reading
@@ -143,8 +144,12 @@ class PartitionPosition:
         checkpoint = None if offset is None else Checkpoint(offset, None)
         if in_transaction and self.checkpoint is not None and self.position != self.checkpoint.offset:
             checkpoint = self.checkpoint
+        # The offset of a record that was read belongs to the topic of that time, which may have been replaced.
+        is_retry = offset is not None and self.position is not None and 0 < offset < self.position
+        topic_id = self.topic_id if is_retry and self.topic_id != self.replaced_topic_id else None
         self.committed_offset = 0
         self._move(offset, reset, checkpoint)
+        self.topic_id = topic_id
 
     def _move(self, offset: int | None, reset: int | None, checkpoint: Checkpoint | None) -> None:
         nothing: deque[Chunk] = deque()  # no calls from here on, so that Ctrl-C cannot interrupt the change half-way

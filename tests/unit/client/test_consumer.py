@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -478,6 +479,34 @@ def test_a_recreated_topic_is_read_from_its_start(elections: int) -> None:
         assert await consumer.position(ORDERS) == 20
 
     run(body, "orders", fetch_max_wait_ms=50)
+
+
+def test_a_seek_back_to_a_record_of_the_old_topic_skips_none_of_the_new_one() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        assert offsets(await read(consumer, 3, max_records=3)) == [0, 1, 2]
+        cluster.create_topic("orders")
+        fill(cluster, 0, 20)
+        await consumer.topics()
+        consumer.seek(ORDERS, 2)
+        assert offsets(await read(consumer, 1, max_records=1)) == [0]
+
+    run(body, "orders", records=10, fetch_max_wait_ms=50)
+
+
+def test_a_partition_with_a_lasting_error_does_not_starve_the_others() -> None:
+    async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
+        cluster.create_topic("other")
+        consumer.assign([TopicPartition("other", 0), ORDERS])
+        consumer.seek(ORDERS, 0)
+        records = []
+        while consumer.highwater(ORDERS) is None:  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+        for _ in range(6):
+            with suppress(KafkaError):  # "other" has no position
+                records += (await consumer.poll(timeout_ms=10, max_records=1)).get(ORDERS, [])
+        assert offsets(records) == [0, 1, 2]
+
+    run(body, records=3, auto_offset_reset="none")
 
 
 def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> None:
