@@ -95,7 +95,7 @@ class FetchStream:
         self._request_due = asyncio.Event()
         self._waits_since_ms = cluster.clock.monotonic_ms()
         self.answered_at_ms = 0  # the wall time of the last response
-        self.task: Final = asyncio.create_task(self._run())
+        self.task = asyncio.create_task(self._run())
 
     def want(self, position: PartitionPosition, request: PartitionFetchRequest) -> None:
         """Asks for the next records of a partition."""
@@ -162,6 +162,8 @@ class FetchStream:
         except Exception as error:  # the outermost frame of the task
             logger.exception("fetch_stream_failed broker=%d", self.broker_id)
             self._on_ended(self, NetworkError(repr(error)))
+        finally:
+            del self.task  # its traceback leads back here, and that cycle would keep the call and its socket open
 
     async def _open(self) -> Any:
         cluster = self._cluster

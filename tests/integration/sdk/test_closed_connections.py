@@ -1,0 +1,24 @@
+"""gRPC keeps a socket open for as long as an object of one of its calls exists."""
+
+from __future__ import annotations
+
+import gc
+
+import grpc.aio
+import pytest
+from harness.waiting import wait_for
+from klamm.client import Consumer
+from klamm.testing import Kit
+
+
+@pytest.mark.usefixtures("pytest_collection")
+def test_a_closed_consumer_leaves_no_call_for_the_garbage_collector(klamm: Kit) -> None:
+    def streams() -> set[int]:
+        return {id(call) for call in gc.get_objects() if issubclass(type(call), grpc.aio.StreamStreamCall)}
+
+    klamm.topic("orders").seed(["tea"])
+    before = streams()
+    with Consumer("orders", auto_offset_reset="earliest") as consumer:
+        next(consumer)
+        assert streams() - before
+    wait_for(lambda: streams() <= before)
