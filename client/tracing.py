@@ -252,7 +252,11 @@ class _Loop(Generic[V, K]):
 
     def __next__(self) -> ConsumerRecord[V, K]:
         self._span.end()
-        record = next(self._records)
+        try:
+            record = next(self._records)
+        except BaseException:
+            del self  # the traceback would keep this iterator alive, and with it the span of a later record
+            raise
         self._span.begin(record)
         return record
 
@@ -271,7 +275,11 @@ class _AsyncLoop(Generic[V, K]):
         return self._begin_after(anext(self._consumer))
 
     async def _begin_after(self, read: Read[ConsumerRecord[V, K]]) -> ConsumerRecord[V, K]:
-        record = await read
+        try:
+            record = await read
+        except BaseException:
+            del self  # as in `_Loop`
+            raise
         self._span.begin(record)
         return record
 

@@ -229,4 +229,5 @@ def test_an_iterator_can_be_continued_after_a_bad_record(topic: str) -> None:
             next(records)
         consumer.seek((topic, 0), 1)
         assert next(records).value == 2
-        del records  # ends the span
+        del records
+        assert trace.get_current_span() is trace.INVALID_SPAN
