@@ -221,7 +221,7 @@ class Attempts:
             _address(record),
             suspect.attempts,
             type(error).__name__,
-            _stack(error) if is_last else "",
+            _stack(error) if is_last and not suspect.is_bad else "",
         )
         if is_last:
             suspect.final_error = error
@@ -264,7 +264,7 @@ def _address(record: ConsumerRecord) -> str:
 
 
 def _stack(error: Exception) -> str:
-    return "".join(["\n", *traceback.format_tb(error.__traceback__)]).rstrip()
+    return "".join(["\nTraceback (most recent call last):\n", *traceback.format_tb(error.__traceback__)]).rstrip()
 
 
 def _reason(error: Exception) -> str:

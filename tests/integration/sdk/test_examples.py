@@ -53,7 +53,7 @@ def test_a_first_client_reads_what_it_has_written(klamm: Kit, command: list[str]
 
 def test_a_service_bills_two_orders_and_gives_up_on_a_third(klamm: Kit) -> None:
     for runs in (1, 2):
-        assert run(example("service.py"), tracebacks=1).count("billing gold") == 3
+        assert run(example("service.py")).count("billing gold") == 1
         invoices = klamm.topic("service-invoices").wait_for(count=2 * runs)
         letters = klamm.topic("service-orders.dead").wait_for(count=runs)
         assert [invoice.json["cents"] for invoice in invoices] == [350, 120] * runs
