@@ -11,12 +11,13 @@ from klamm.client import Consumer
 from klamm.testing import Kit
 
 
-@pytest.mark.usefixtures("pytest_collection")
-def test_a_closed_consumer_leaves_no_call_for_the_garbage_collector(klamm: Kit) -> None:
+def test_a_closed_consumer_leaves_no_call_for_the_garbage_collector(klamm: Kit, request: pytest.FixtureRequest) -> None:
     def streams() -> set[int]:
         return {id(call) for call in gc.get_objects() if issubclass(type(call), grpc.aio.StreamStreamCall)}
 
     klamm.topic("orders").seed(["tea"])
+    request.addfinalizer(gc.enable)
+    gc.disable()
     before = streams()
     with Consumer("orders", auto_offset_reset="earliest") as consumer:
         next(consumer)
