@@ -12,7 +12,9 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from klamm.broker.log.errors import LogDirectoryError
+from klamm.broker.log.folder.run_marker import RUN_MARKER
 from klamm.cluster.image import MetadataImage, PartitionImage
+from klamm.cluster.process.folder_owner import LOCK
 from klamm.controller.raft.journal import Journal
 from klamm.proto.errors import InvalidRequestError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
@@ -58,6 +60,7 @@ class Injector:
             TopicIdPartition, tuple[BrokerId, ...]
         ] = {}  # without the broker that stays dead
         self.deleted_names: set[str] = set()  # the brokers whose `meta.properties` the operator has deleted
+        self.without_run_marker: set[str] = set()  # nodes whose marker, or the lock file that it names, was hit
         self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
         """Called with the partition whose segments were damaged or exchanged; None stands for all."""
         self.waits_rightly: Callable[[PartitionImage], bool] = lambda _: False
@@ -138,6 +141,8 @@ class Injector:
             node.disk.overwrite(each, content)
         partition = partition_named_by(path)
         self._hits.add((node.name, partition))
+        if path.endswith((LOCK, RUN_MARKER)):
+            self.without_run_marker.add(node.name)
         if is_broker and (not is_file or is_segment(path)):
             self.on_damage(node, partition)
         elif not is_broker and not self.is_quorum_lost:

@@ -73,7 +73,7 @@ class CommitOracle:
         self.image = MetadataImage.empty()  # the newest committed one
         self.distrusted: set[int] = set()  # brokers with a failed disk: the controllers are right not to rely on them
         self._starting: set[int] = set()  # brokers that have opened their logs, and do not know their epoch yet
-        self._interrupted: set[int] = set()  # their previous process ended in that state
+        self._unproven: set[int] = set()  # brokers that cannot show that their folder is no old copy (rule 40)
 
     def of(self, partition: TopicIdPartition) -> Committed:
         """The state of a partition."""
@@ -92,10 +92,13 @@ class CommitOracle:
         """A broker's disk has lost data in this broker epoch: of one partition, or of any if `partition` is None."""
         self._lost[broker_id, partition] = max(broker_epoch, self._lost.get((broker_id, partition), -1))
 
-    def started(self, broker_id: int) -> None:
+    def started(self, broker_id: int, *, has_run_marker: bool = True) -> None:
         """A broker has opened its logs. If the process before it has registered and never learned its epoch, the folder
-        names an earlier one, as an old copy does. Then it cannot stay eligible."""
-        (self._interrupted.add if broker_id in self._starting else self._interrupted.discard)(broker_id)
+        names an earlier one, as an old copy does. Then it cannot stay eligible, nor can it without its run marker."""
+        if broker_id in self._starting or not has_run_marker:
+            self._unproven.add(broker_id)
+        else:
+            self._unproven.discard(broker_id)
         self._starting.add(broker_id)
 
     def registered(self, broker_id: int) -> None:
@@ -314,7 +317,7 @@ class CommitOracle:
         before = () if old is None else (*old.isr, *old.eligible_leader_replicas)
         dropped = [each for each in before if each in new.replicas and each not in (*holders, *self.distrusted)]
         min_isr = image.topic_config(name).effective_min_insync_replicas(len(new.replicas) - len(new.adding_replicas))
-        still_compared = self._interrupted.intersection(new.evidence.last_known_elr)
+        still_compared = self._unproven.intersection(new.evidence.last_known_elr)
         held = [each for each in dropped if self._holds(each, partition) and each not in still_compared]
         if held and len(new.isr) < min_isr and not self.of(partition).given_up:
             self._report(

@@ -219,7 +219,7 @@ class _Logs:
     def _loaded(self, _: None, manager: LogDirs, *__: Any) -> None:
         oracles = self._oracles
         node = oracles.world.brokers[current_node_id()]
-        oracles.commits.started(node.broker_id)
+        oracles.commits.started(node.broker_id, has_run_marker=node.name not in oracles.world.damage.without_run_marker)
         for partition, log in manager.logs.items():
             if log.topic_id == placeholder_id(log.topic_partition.topic):
                 self._lost_topic_id(node.broker_id, log)

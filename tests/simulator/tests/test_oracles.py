@@ -646,3 +646,19 @@ def test_names_stand_for_ids_in_sentences(cluster: Cluster) -> None:
     cluster.commits.acked(PARTITION, 5, "a producer")
     assert "of t-0 under" in str(cluster.findings.breaches[0])
     assert str(UUID(int=7)) not in str(cluster.findings.breaches[0])
+
+
+@pytest.mark.rules("19")
+@pytest.mark.parametrize(
+    ("has_run_marker", "compared", "rules"), [(False, (3,), []), (False, (), [19]), (True, (3,), [19])]
+)
+def test_a_broker_without_its_run_marker_need_only_be_compared(
+    cluster: Cluster, has_run_marker: bool, compared: Any, rules: list[int]
+) -> None:
+    cluster.configs = {"min.insync.replicas": "2"}
+    cluster.become(partition(None, 1, isr=(), elr=(1, 3)))
+    cluster.commits.lost_data(1, 1)
+    cluster.commits.started(3, has_run_marker=has_run_marker)
+    state = partition(None, 1, isr=(), elr=(1,))
+    cluster.become(replace(state, evidence=state.evidence._replace(last_known_elr=compared)))
+    assert cluster.rules == rules
