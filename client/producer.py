@@ -335,6 +335,9 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
                 await find_inbox(core.cluster, topic, self._config.max_block_ms)
+        future = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+        if future is not None:
+            return cast("AsyncDeliveryFuture", future)
         return await self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
 
     async def _send_bytes(

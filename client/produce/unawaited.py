@@ -83,7 +83,7 @@ class WatchedHandler:
             if inspect.isawaitable(result):
                 result = await result
             # After `return producer.send(...)` in an async handler, nothing is sent until that is awaited too.
-            while inspect.iscoroutine(result):
+            while result is not None and inspect.iscoroutine(result):
                 result = await result
         except asyncio.CancelledError as error:
             task = asyncio.current_task()

@@ -77,7 +77,6 @@ class Attempts:
             self._note_failed_call(record, error, began_ms)
             raise
         self.guard.handler_succeeded()
-        self._note_if_slow(record, began_ms)
         return True
 
     def failed(self, failures: Sequence[tuple[ConsumerRecord, Exception]], *, is_early: bool) -> None:
@@ -104,6 +103,12 @@ class Attempts:
             self.suspects.add(records[len(records) // 2])
         else:
             raise error
+
+    def note_duration(self, record: ConsumerRecord, duration_ms: int) -> None:
+        """Counts a call that has taken too long to be committed."""
+        if duration_ms > self.time_limit_ms:
+            reason = f"its handler takes longer than {self._time_limit_name}={self.time_limit_ms}; raise this limit"
+            self._note_slow_call(record, reason)
 
     def interrupted(self, records: Sequence[ConsumerRecord], blocked_ms: float) -> None:
         """Notes that these records could not be committed, after the event loop had been blocked for this long."""
@@ -176,12 +181,8 @@ class Attempts:
         if fault_of(error) is Fault.RECORD and self.suspects.get(record) is None:
             self.suspects.add(record).successes_before = self.guard.successes
         if isinstance(error, KafkaError) and not error.retriable:
-            self._note_if_slow(record, began_ms)  # the handler may have found that its transaction has timed out
-
-    def _note_if_slow(self, record: ConsumerRecord, began_ms: int) -> None:
-        if self._clock.monotonic_ms() - began_ms > self.time_limit_ms:
-            reason = f"its handler takes longer than {self._time_limit_name}={self.time_limit_ms}; raise this limit"
-            self._note_slow_call(record, reason)
+            # The handler may have found that its transaction has timed out.
+            self.note_duration(record, self._clock.monotonic_ms() - began_ms)
 
     def _note_slow_call(self, record: ConsumerRecord, reason: str) -> None:
         suspect = self.suspects.add(record)

@@ -78,6 +78,8 @@ class ServiceLoop:
         self._backlog = Backlog(core.assignment, {})
         self._concurrency = options.concurrency
         self._last_round_ms = 0
+        # Records begin only when their round does or another record has ended, so they need not read the clock again.
+        self._last_event_ms = 0
         self._unfinished_round: Round | None = None
         self._watchdog = Watchdog(core.loop, lambda: self._must_stop)
         self._attempts = Attempts(core, options)
@@ -153,10 +155,10 @@ class ServiceLoop:
         """Returns a step that waits for the cluster, but not for long once the service must stop."""
         return OnLoop(partial(self._watchdog.wait_for, call))
 
-    def _show_life(self) -> int:
-        """Counts as a poll, so that the consumer stays in its group. Returns the time."""
-        now_ms = self._group.member.last_poll_ms = self._clock.monotonic_ms()
-        return now_ms
+    def _show_life(self) -> None:
+        """Counts as a poll, so that the consumer stays in its group."""
+        self._last_event_ms = self._clock.monotonic_ms()
+        self._group.member.last_poll_ms = self._last_event_ms
 
     # --- polls and rounds -----------------------------------------------------------------------------------------
 
@@ -228,7 +230,8 @@ class ServiceLoop:
         """
         yield OnLoop(self._commits.begin)
         self._watchdog.blocked_ms = 0
-        began_ms = self._clock.monotonic_ms()
+        self._show_life()
+        began_ms = self._last_event_ms
         work = self._unfinished_round = self._new_round(records, began_ms)
         if self._concurrency > 1:
             yield OnLoop(partial(self._handle_in_tasks, work))
@@ -242,7 +245,7 @@ class ServiceLoop:
         end_ms = began_ms + (_CONCURRENT_ROUND_MS if self._concurrency > 1 else _ROUND_MS)
 
         def may_admit(record: ConsumerRecord) -> bool:
-            return self._clock.monotonic_ms() < end_ms and self._may_work and self._backlog.is_active(record)
+            return self._last_event_ms < end_ms and self._may_work and self._backlog.is_active(record)
 
         # Each call of a slow handler may be in time, but not several in a row.
         has_time_for_queues = self._last_round_ms * (_QUEUED_PER_KEY_MAX + 1) < self._attempts.time_limit_ms
@@ -271,7 +274,7 @@ class ServiceLoop:
             await asyncio.gather(*running, return_exceptions=True)
 
     def _handle(self, work: Round, record: ConsumerRecord) -> Steps:
-        began_ms = self._show_life()
+        began_ms = self._last_event_ms
         try:
             is_handled = yield from self._attempts.handle(record, began_ms)
         except Exception as error:  # noqa: BLE001  # a handler can raise anything
@@ -279,7 +282,10 @@ class ServiceLoop:
             if fault_of(error) is not Fault.RECORD:
                 work.close()
             return
+        finally:
+            self._show_life()
         if is_handled:
+            self._attempts.note_duration(record, self._last_event_ms - began_ms)
             work.succeeded(record)
         else:
             work.close()  # the service ends at this record
