@@ -140,7 +140,7 @@ def test_no_grpc_request_has_more_entries_than_rights_explain(tmp_path: Path) ->
             for method in methods:
                 request, call = with_entries(GetMessageClass(method.input_type)(), TOO_MANY), getattr(stub, method.name)
                 with pytest.raises(grpc.aio.AioRpcError, match="a request may have 10000 entries"):
-                    await (call(iter([request])).read() if method.name == "ProduceStream" else call(request))
+                    await (call(iter([request])).read() if method.client_streaming else call(request))
             await broker.create_topic("t")
             await add(broker, entry(Operation.DESCRIBE, ResourceType.TOPIC, "t"))
             response = await stub.GetMetadata(with_entries(broker_pb2.MetadataRequest(), TOO_MANY))  # type: ignore[misc]
