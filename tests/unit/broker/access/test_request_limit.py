@@ -100,7 +100,12 @@ def test_a_fetch_session_does_not_grow_beyond_the_limit_of_its_client() -> None:
 
 @asynccontextmanager
 async def over_grpc(broker: OneBroker) -> AsyncIterator[BrokerStub]:
-    service = grpc_service(commands=broker.context.admin, authorization=CHECKED, image=broker.context.image)
+    service = grpc_service(
+        commands=broker.context.admin,
+        replica_manager=broker.replica_manager,
+        authorization=CHECKED,
+        image=broker.context.image,
+    )
     server = broker_server(EntryGuard(service.entries_max))
     add_BrokerServicer_to_server(service, server)
     port = open_port(server, "127.0.0.1:0", None)
