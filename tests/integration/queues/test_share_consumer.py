@@ -64,7 +64,8 @@ def test_each_way_to_end_a_job(klamm: Kit, caplog: pytest.LogCaptureFixture) -> 
             raise OSError("goes on")
         with next_job(queue) as job:
             raise KeyError("is logged")
-        assert "KeyError: 'is logged'" in caplog.text and "attempt=2: it will be tried again" in caplog.text
+        assert "KeyError: 'is logged'" in caplog.text
+        assert "attempt=2 error=KeyError: it will be tried again" in caplog.text
         job = next_job(queue)
         with pytest.raises(IllegalStateError, match="mails-0@1 has no outcome yet"):
             queue.poll()
