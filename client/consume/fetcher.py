@@ -1,7 +1,7 @@
 """Fetches records ahead for a consumer: decides which partitions to fetch from which brokers, and handles the
 responses.
 
-There is one stream to each broker (`fetch_stream.py`), and a partition is on it while the consumer has room for its
+There is one stream to each broker (`fetch_stream.py`), which fetches a partition while the buffer can take its
 records. A partition keeps one chunk to read and one more. All partitions that are not paused together keep about
 `fetch_max_bytes`.
 

@@ -45,7 +45,7 @@ class OutageGuard:
             self._letters_in_a_row = self._letters_since_success
 
     def is_mass_failure(self, failure_count: int) -> bool:
-        """Returns True if only an outage would explain that so many records fail at once."""
+        """Returns True if this number of simultaneous failures points to an outage."""
         return failure_count >= self._limit
 
     def is_own_fault(self, successes_before: int, failure_count: int) -> bool:
