@@ -7,8 +7,9 @@ rules of its own. The administrative calls are in admin.py, those for consumer g
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final
@@ -224,26 +225,33 @@ class BrokerService(
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
             count_unsent=connection.count_unsent,
         )
-        self._streams[stream] = None
         reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="produce-stream-reader")
+        with self._serving(stream, reader, context), self._parts.callers.streaming(context):
+            async for response in stream.responses():
+                yield response
+        if stream.error:
+            await abort(context, *stream.error)
+        if stream.login_has_ended:
+            await asyncio.sleep(_LEAVING_SECONDS)
+
+    @contextmanager
+    def _serving(
+        self, stream: ProduceStream | ServedFetchStream, reader: asyncio.Task[None], context: Context
+    ) -> Iterator[None]:
+        """Registers a stream for the broker's shutdown, and closes it and its reader when the call ends."""
 
         def close(_: object = None) -> None:
             self._streams.pop(stream, None)
             reader.cancel()
             stream.close()
 
+        self._streams[stream] = None
         # gRPC does not close a generator whose client has left during a write.
         context.add_done_callback(close)  # type: ignore[arg-type]
         try:
-            with self._parts.callers.streaming(context):
-                async for response in stream.responses():
-                    yield response
+            yield
         finally:
             close()
-        if stream.error:
-            await abort(context, *stream.error)
-        if stream.login_has_ended:
-            await asyncio.sleep(_LEAVING_SECONDS)
 
     def _validate_request(self, request: broker_pb2.ProduceRequest) -> tuple[ErrorCode, str] | None:
         if request.acks not in _ALLOWED_ACKS:
@@ -371,23 +379,12 @@ class BrokerService(
         connection = self.memory.of(context.peer())
         unless_revoked = self._revocation_check(context)
         stream = ServedFetchStream(client.partitions.new_positions(), connection, self.memory.fetch_partitions)
-        self._streams[stream] = None
         reader = asyncio.create_task(connection.run_timed(stream.receive, requests), name="fetch-stream-reader")
-
-        def close(_: object = None) -> None:
-            self._streams.pop(stream, None)
-            reader.cancel()
-            stream.close()
-
-        # gRPC does not close a generator whose client has left during a write.
-        context.add_done_callback(close)  # type: ignore[arg-type]
-        try:
+        with self._serving(stream, reader, context):
             while (request := await stream.next_request()) is not None:
                 self._parts.callers.saw(context, client.called, client.client.principal, self._parts.listener)
                 yield unless_revoked(await self._fetch_on(stream, client, context, request))
                 stream.release_response()
-        finally:
-            close()
 
     def _revocation_check(self, context: Context) -> Callable[[broker_pb2.FetchResponse], broker_pb2.FetchResponse]:
         """Returns a function that withholds a response if the user or its password was removed during the wait."""
