@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Annotated, Final, cast
 import typer
 
 from ..client.operations import reading
-from ..client.operations.partitions import GapsByPartition, gaps_by_partition
 from ..client.operations.record_json import json_line
 from ..client.operations.record_range import END, START, RecordRange, parse_offset_range, parse_time_range
 from ..client.operations.units import timestamp_text
@@ -239,7 +238,7 @@ def consume(
         metadata_max_age_ms=_REGEX_METADATA_AGE_MS if regex else _METADATA_AGE_MS,
         isolation_level=cast("IsolationLevel", isolation_level or "read_committed"),
     ) as consumer:
-        ends = _begin(consumer, topics, pattern, partition or [], wanted, bootstrap_servers)
+        ends = _begin(consumer, topics, pattern, partition or [], wanted)
         if ends is not None:
             report_shortened_range(consumer, ends)
         if wanted == RecordRange() and group is None and sys.stdout.isatty():
@@ -286,12 +285,7 @@ def _parse_range(from_beginning: bool, offset: str | None, timestamp: str | None
 
 
 def _begin(
-    consumer: Consumer,
-    topics: list[str],
-    pattern: re.Pattern[str] | None,
-    numbers: list[int],
-    wanted: RecordRange,
-    servers: str | None,
+    consumer: Consumer, topics: list[str], pattern: re.Pattern[str] | None, numbers: list[int], wanted: RecordRange
 ) -> reading.Offsets | None:
     """Gives the consumer its partitions, and returns where to stop in them."""
     partitions = reading.partitions_of(consumer, topics, numbers)
@@ -299,7 +293,7 @@ def _begin(
     if consumer.group_metadata().group_id is not None:
         consumer.subscribe(topics if followed is None else (), followed)
         return None if wanted.end is None else consumer.end_offsets(partitions)
-    starts, ends = reading.offsets_of_range(consumer, partitions, wanted, lambda _: _gaps_of(servers, topics))
+    starts, ends = reading.offsets_of_range(consumer, partitions, wanted)
     if followed is not None:
         consumer.subscribe(pattern=followed)
         consumer.topics()  # without a group, the partitions are assigned when the metadata has arrived
@@ -308,11 +302,6 @@ def _begin(
     for partition in consumer.assignment() & starts.keys():
         consumer.seek(partition, starts[partition])
     return ends
-
-
-def _gaps_of(servers: str | None, topics: list[str]) -> GapsByPartition:
-    with connected_admin(servers) as admin:
-        return gaps_by_partition(partition for topic in admin.describe_topics(topics) for partition in topic.partitions)
 
 
 def _print_jobs(servers: str | None, group: str, topics: list[str], count_max: int | None, layout: list[Part]) -> None:

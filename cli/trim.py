@@ -61,22 +61,18 @@ def trim_topic(
     with connected_admin(bootstrap_servers) as admin, suggesting([topic], admin.list_topics):
         plan = plan_trim(admin, topic, set(partition or ()), before)
         count = sum(trim.offset_count for trim in plan)
-        has_effect = any(trim.moves_start for trim in plan)
-        if has_effect:
+        if count:
             check_trimmable(admin, topic)
         what = f"the records at {count_of(count, 'offset')} of topic {topic}"
         if not as_json:
-            rows = [
-                (trim.partition, trim.old_start_offset, trim.new_start_offset, trim.end_offset, trim.offset_count)
-                for trim in plan
-            ]
+            rows = [(*trim[1:-1], trim.offset_count) for trim in plan]
             print_table(("partition", "old start", "new start", "end", "offsets to delete"), rows)
-        if has_effect and not dry_run:
+        if count and not dry_run:
             confirm(f"Delete {what}", bootstrap_servers, yes=yes)
             trim(admin, plan)
     if as_json:
         print_json({"executed": not dry_run, "partitions": [trim._asdict() for trim in plan]})
-    elif has_effect:
+    elif count:
         say(f"{'Would delete' if dry_run else 'Deleted'} {what} on {cluster_at(bootstrap_servers)}.")
     else:
         say(f"There is nothing to delete in topic {topic} on {cluster_at(bootstrap_servers)}.")

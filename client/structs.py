@@ -11,6 +11,7 @@ from uuid import UUID
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
+from ..proto.restores import Restore
 from .consumer_record import ConsumerRecord as ConsumerRecord
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -227,7 +228,6 @@ class PartitionInfo(NamedTuple):
     removing_replicas: tuple[int, ...]
     eligible_leader_replicas: tuple[int, ...]
     unclean_leader_epoch: int = -1  # of the newest unclean election; -1: there was none
-    gaps: tuple[range, ...] = ()  # the offsets that restores and forced promotions have left unused
 
 
 class TopicInfo(NamedTuple):
@@ -239,6 +239,7 @@ class TopicInfo(NamedTuple):
     partitions: tuple[PartitionInfo, ...]
     delays_for: UUID | None = None  # if it is an inbox or a ladder: the id of the topic whose delayed records it keeps
     is_copy: bool = False  # it has the setting `klamm.copy.of`, and is read-only until it is promoted
+    restores: tuple[Restore, ...] = ()  # its restores and forced promotions, the oldest first
 
     @property
     def is_system(self) -> bool:

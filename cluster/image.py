@@ -33,7 +33,7 @@ from ..proto.metadata_pb2 import (
     RoundRecord,
     ScramCredentialRecord,
 )
-from ..proto.offset_gaps import OFFSET_GAPS, Gaps, gaps_of
+from ..proto.restores import RESTORES, Restore, restores_of
 from ..proto.security_pb2 import ClientQuota
 from .broker import BrokerRegistration, Endpoint
 from .invariant import InvariantError, invariant
@@ -248,9 +248,9 @@ class MetadataImage:
         """Returns the keys set on the topic itself."""
         return self.configs.get((CONFIG_RESOURCE_TOPIC, name), {})
 
-    def offset_gaps(self, topic: str, partition: int) -> Gaps:
-        """Returns the offsets of a partition that restores have left unused."""
-        return gaps_of(self.topic_overrides(topic).get(OFFSET_GAPS, ""), partition)
+    def restores(self, topic: str) -> tuple[Restore, ...]:
+        """Returns the restores and forced promotions of a topic, the oldest first."""
+        return restores_of(self.topic_overrides(topic).get(RESTORES, ""))
 
     def topic_config(
         self, name: str, static_defaults: Mapping[str, str] | None = None, broker_id: BrokerId | None = None

@@ -21,8 +21,8 @@ from typing import Final, cast
 from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.delays import BINDING
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
-from ..proto.offset_gaps import OFFSET_GAPS, SETTING_LENGTH_MAX, check_setting
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
+from ..proto.restores import RESTORES, SETTING_LENGTH_MAX, check_setting
 from .config_key import (
     BOOLEAN,
     CLEANUP_POLICY,
@@ -158,12 +158,12 @@ class TopicConfig:
         doc="The id of the topic, followed by those of the topics that it was copied from. `klamm migrate copy` and "
         "`klamm restore` set it, so that `klamm sink` can continue its table.",
     )
-    klamm_offset_gaps: str = _topic_setting(
-        OFFSET_GAPS,
+    klamm_restores: str = _topic_setting(
+        RESTORES,
         ValueType("string", check_setting, length_max=SETTING_LENGTH_MAX),
         default="",
-        doc="The offsets that a restore or a forced promotion has left unused, which do not count as records or as "
-        "lag. Those commands set it. Do not change it, or give it to another topic.",
+        doc="The time of each restore or forced promotion, and the offsets at which the partitions then ended. Those "
+        "commands set it. Do not change it, or give it to another topic.",
     )
     leader_replication_throttled_replicas: str = _topic_setting(
         "leader.replication.throttled.replicas",
@@ -559,7 +559,7 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, OFFSET_GAPS)]
+        usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, RESTORES)]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

@@ -9,10 +9,8 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from typing import Any, Final
 
-from ..client import AsyncAdmin, AsyncConsumer, ConsumerRecord
-from ..client.operations.partitions import GapsByPartition, gaps_by_partition
+from ..client import AsyncConsumer, ConsumerRecord
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import GAP_MIN, offset_before
 from .records.contents import Contents, ShownRecord
 from .records.field_filter import Condition
 
@@ -74,8 +72,7 @@ async def search(
     async with AsyncConsumer(**{**settings, **_READING}) as consumer:
         partitions = await _partitions(consumer, query)
         ends = await consumer.end_offsets(partitions)
-        gaps = await _gaps(settings, query, ends)
-        has_skipped = await _seek(consumer, query, partitions, ends, gaps)
+        has_skipped = await _seek(consumer, query, partitions, ends)
         scanned.leaves_out_older = has_skipped and query.start == "newest"
         match_count = 0
         newest: list[tuple[int, int, int, ShownRecord]] = []  # a heap, the oldest first
@@ -142,8 +139,7 @@ async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) ->
     """Yields new records as they are written, without an end."""
     async with AsyncConsumer(**{**settings, **_READING}) as consumer:
         partitions = await _partitions(consumer, query)
-        ends = await consumer.end_offsets(partitions)
-        await _seek(consumer, Query(query.topic, start="end"), partitions, ends, gaps={})
+        await _seek(consumer, Query(query.topic, start="end"), partitions, await consumer.end_offsets(partitions))
         while True:
             polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_RECORDS_A_POLL)
             for some in _pieces([record for records in polled.values() for record in records]):
@@ -163,21 +159,8 @@ async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartit
     return partitions
 
 
-async def _gaps(settings: Mapping[str, Any], query: Query, ends: Mapping[TopicPartition, int]) -> GapsByPartition:
-    """Returns the gaps that restores have left, if the search has to count back across them."""
-    if query.start != "newest" or max(ends.values(), default=0) < GAP_MIN:
-        return {}
-    async with AsyncAdmin(**settings) as admin:
-        (topic,) = await admin.describe_topics([query.topic])
-    return gaps_by_partition(topic.partitions)
-
-
 async def _seek(
-    consumer: AsyncConsumer,
-    query: Query,
-    partitions: list[TopicPartition],
-    ends: Mapping[TopicPartition, int],
-    gaps: GapsByPartition,
+    consumer: AsyncConsumer, query: Query, partitions: list[TopicPartition], ends: Mapping[TopicPartition, int]
 ) -> bool:
     """Moves to the start of the search. Returns True if any partition has records before that position."""
     starts = await consumer.beginning_offsets(partitions)
@@ -196,8 +179,7 @@ async def _seek(
             offset = end if timed_offset is None else timed_offset.offset
         elif query.start == "newest":  # a text may be anywhere, so then more is read
             few = _NEWEST_WITH_HEADER_MAX if query.header else query.limit
-            count = NEWEST_MAX if query.text or query.fields else few
-            offset = offset_before(end, count, gaps.get(partition, ()))
+            offset = end - (NEWEST_MAX if query.text or query.fields else few)
         else:
             offset = end
         consumer.seek(partition, min(max(offset, first), end))

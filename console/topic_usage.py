@@ -18,7 +18,6 @@ from ..client.operations.partitions import name_of
 from ..client.structs import EARLIEST, LATEST, OffsetAndMetadata, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import offsets_between
 from .site import OFFSETS_MS_MAX, if_allowed
 
 _GROUPS_AT_ONCE: Final = 16
@@ -45,7 +44,7 @@ class Offsets:
             end = self.at(topic.name, partition.partition, LATEST)
             if start is None or end is None:
                 return None
-            count += offsets_between(start, end, partition.gaps)
+            count += max(0, end - start)
         return count
 
 

@@ -18,7 +18,6 @@ from ..client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, 
 from ..proto.copy_notes import NOTES, Note
 from ..proto.errors import KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import offsets_between
 from .partition_copy import REFRESH_S, PartitionCopy
 from .source import PATIENCE_S, RETRY_S
 from .survey import Migration, Pair, foreign_copies, survey
@@ -218,7 +217,7 @@ class Copier:
 
     def _report_progress(self, copies: list[PartitionCopy]) -> None:
         copied = sum(copy.copied for copy in copies)
-        left = sum(offsets_between(copy.end, copy.note.source_end, copy.source_gaps) for copy in copies)
+        left = sum(max(0, copy.note.source_end - copy.end) for copy in copies)
         caught_up = sum(self._has_caught_up(copy) for copy in copies)
         self.progress = Progress(copied, copied + left, caught_up, len(copies))
         self._on_progress(self.progress)

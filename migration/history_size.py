@@ -12,7 +12,6 @@ from statistics import fmean
 from typing import Final
 
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import Gaps, gaps_of
 from ..proto.records.batch import batches
 from .source import Source
 
@@ -21,30 +20,15 @@ _SAMPLES_PER_TOPIC: Final = 12
 _Stretch = tuple[TopicPartition, range]
 
 
-def history_sizes(source: Source, partitions: Sequence[TopicPartition], gaps_setting: str) -> Counter[TopicPartition]:
-    """Returns the estimated bytes for the partitions of one tiered topic.
-
-    :param gaps_setting: the topic's `klamm.offset.gaps`
-    """
-    stretches: list[_Stretch] = []
-    for partition, offsets in source.patiently(lambda: source.history_offsets(partitions)).items():
-        gaps = gaps_of(gaps_setting, partition.partition)
-        stretches += [(partition, part) for part in _without_gaps(offsets, gaps)]
+def history_sizes(source: Source, partitions: Sequence[TopicPartition]) -> Counter[TopicPartition]:
+    """Returns the estimated bytes for the partitions of one tiered topic."""
+    stretches = list(source.patiently(lambda: source.history_offsets(partitions)).items())
     samples = [source.patiently(partial(_bytes_per_offset, source, *place)) for place in _sample_places(stretches)]
     bytes_per_offset = fmean(samples) if samples else 0
     sizes: Counter[TopicPartition] = Counter()
     for partition, offsets in stretches:
         sizes[partition] += round(len(offsets) * bytes_per_offset)
     return sizes
-
-
-def _without_gaps(offsets: range, gaps: Gaps) -> Iterator[range]:
-    """Yields the parts before, between and after the gaps. Some may be empty."""
-    start = offsets.start
-    for gap in gaps:
-        yield range(start, min(gap.start, offsets.stop))
-        start = max(start, gap.stop)
-    yield range(start, offsets.stop)
 
 
 def _sample_places(stretches: Sequence[_Stretch]) -> Iterator[tuple[TopicPartition, int]]:

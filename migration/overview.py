@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ..client.operations.partitions import gaps_by_partition
 from ..client.operations.units import size_text
 from ..client.structs import LATEST, NewTopic
 from ..cluster.topic_config import TopicConfig
@@ -13,7 +12,6 @@ from ..proto.copies import COPY_OF, TOPIC_IDS
 from ..proto.copy_notes import LAG_MS_MAX, NO_COPIER, Note, lag_ms, state_and_problem
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import offsets_between
 from .contracts import review_contracts
 from .groups import behind
 from .history_size import history_sizes
@@ -154,7 +152,7 @@ def _sizes_of(source: Source, pair: Pair, config: TopicConfig, disk_sizes: _Size
     source_config = TopicConfig.resolve(pair.source.settings)
     history: _Sizes = {}
     if source_config.tiered and not pair.source.error:
-        history = history_sizes(source, partitions, source_config.klamm_offset_gaps)
+        history = history_sizes(source, partitions)
     size_bytes = 0
     replica_bytes = 0
     for partition in partitions:
@@ -242,11 +240,7 @@ def _status_of(
 
     notes = [all_notes.get(partition, Note()) for partition in topic.partitions]
     reached = topic.promoted_at if topic.is_promoted else ends
-    # The source may have records in the gap that a promotion has left.
-    gaps = {} if topic.is_promoted else gaps_by_partition(topic.info.partitions)
-    lag = sum(
-        offsets_between(reached.get(name, 0), source_ends.get(name, 0), gaps.get(name, ())) for name in topic.partitions
-    )
+    lag = sum(max(0, source_ends.get(name, 0) - reached.get(name, 0)) for name in topic.partitions)
     lost = sum(note.lost for note in notes)
     if topic.is_promoted:
         problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?" if lag else ""

@@ -18,7 +18,6 @@ from ..proto.copy_notes import Note
 from ..proto.delays import BINDING
 from ..proto.errors import KafkaError, OffsetNotAvailableError, OffsetOutOfRangeError, UnsupportedForMessageFormatError
 from ..proto.identifiers import NONE_ID, TopicPartition
-from ..proto.offset_gaps import OFFSET_GAPS, Gaps, gaps_of, offsets_between
 from ..proto.records.batch import MAGIC_V2, RecordBatchHeader, batches
 from .comparison import difference, is_same_batch
 from .source import RETRY_S, Fetched, Position
@@ -66,11 +65,6 @@ class PartitionCopy:
         self._is_checked = False  # the last copied batch is still the source's
         self._complete_ms = note.caught_up_ms  # no tombstone or marker from before this time was missed
         self._has_gaps = True  # since then; an earlier copier may have seen some
-
-    @property
-    def source_gaps(self) -> Gaps:
-        """The offsets that restores of the source have left unused."""
-        return gaps_of(self.settings.get(OFFSET_GAPS, ""), self.name.partition)
 
     def has_failed_for(self, seconds: float) -> bool:
         """Returns True if all attempts have failed for this long, or if a retry will not help."""
@@ -198,8 +192,8 @@ class PartitionCopy:
             if not old_end:  # what was deleted before the copy began does not count as lost
                 self.start = start
             elif not self.settings.get(BINDING):  # delayed records have only moved on
-                self.note.lost += offsets_between(old_end, self._source_start, self.source_gaps)
-        self.copied += offsets_between(start, self.end, self.source_gaps)
+                self.note.lost += max(0, self._source_start - old_end)
+        self.copied += max(0, self.end - start)
         return self._has_resumed
 
     def _check_last(self, theirs: RecordBatchHeader) -> None:

@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from ..client.operations.partitions import gaps_by_partition
 from ..client.operations.wording import time_span
 from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from ..proto.copies import COPY_OF
 from ..proto.copy_notes import LAG_MS_MAX, Note, lag_ms
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError
-from ..proto.offset_gaps import offsets_between
+from ..proto.identifiers import NONE_ID
+from ..proto.restores import RESTORES, Restore, with_restore
 from .copier import Copier
 from .survey import Migration, Selection
 from .target import PROMOTIONS, Target, TargetTopic, now_ms
@@ -27,6 +27,7 @@ class Promotion:
     promoted: list[str] = field(default_factory=list)
     promoted_before: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    ends: dict[str, tuple[int, ...]] = field(default_factory=dict)  # of the partitions of topics that may lack records
 
 
 def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None], *, keep_changes: bool) -> Promotion:
@@ -54,15 +55,15 @@ def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None
         if verification.changes and not keep_changes:  # a group that was reset at the source would skip records
             _refuse([*verification.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
 
-    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]), leaves_gap=False)
+    promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]), is_complete=True)
     promotion.warnings += _share_group_warnings(first)
     return promotion
 
 
-def promote_as_they_are(target: Target, chosen: Selection, *, leaves_gap: bool = True) -> Promotion:
+def promote_as_they_are(target: Target, chosen: Selection, *, is_complete: bool = False) -> Promotion:
     """Promotes without asking the source, and aborts the transactions that are open in the copies.
 
-    :param leaves_gap: False if the copies are known to have all records of the source
+    :param is_complete: True if the copies are known to have all records of the source
     :raises KafkaConfigurationError: a pattern matches no copy
     """
     topics = chosen.copies_in(target)
@@ -77,15 +78,23 @@ def promote_as_they_are(target: Target, chosen: Selection, *, leaves_gap: bool =
 
     partitions = [partition for topic in copies.values() for partition in topic.partitions]
     target.commit(PROMOTIONS, target.offsets(partitions, LATEST))
-    if leaves_gap:
-        target.leave_gaps([topic.info for topic in copies.values() if not topic.is_for_delays])
     # An inbox comes after its ladder, and that after its topic, because records move on as soon as they are bound.
     for name in sorted(copies, key=lambda name: (copies[name].is_for_delays, name.endswith(INBOX_SUFFIX))):
+        topic = copies[name]
+        if not is_complete and not topic.is_for_delays:
+            restore = Restore(now_ms(), _ends_of(target, topic))
+            changes[name][RESTORES] = with_restore(topic.settings[RESTORES], restore)
+            promotion.ends[name] = restore.ends
         target.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, changes[name])])
 
     # This comes last, because until now a running copier could have brought another transaction.
     promotion.warnings += _abort_copied_transactions(target, topics)
     return promotion
+
+
+def _ends_of(target: Target, copy: TargetTopic) -> tuple[int, ...]:
+    """Returns the ends of a copy's partitions. Unlike a listing of offsets, this waits for the last appends."""
+    return tuple(target.admin.append_copy(partition, copy.info.topic_id, NONE_ID) for partition in copy.partitions)
 
 
 def _noted_warnings(target: Target, copies: Mapping[str, TargetTopic]) -> Iterator[str]:
@@ -185,8 +194,7 @@ def _expiring(target: Target, topic: TargetTopic) -> str:
     first_kept = target.offsets(topic.partitions, LATEST)  # for partitions in which all records are too old
     first_kept |= target.offsets(topic.partitions, now_ms() - retention_ms)
     starts = target.offsets(topic.partitions, EARLIEST)
-    gaps = gaps_by_partition(topic.info.partitions)
-    count = sum(offsets_between(start, first_kept[name], gaps.get(name, ())) for name, start in starts.items())
+    count = sum(max(0, first_kept[name] - start) for name, start in starts.items())
     if count <= 0:
         return ""
     return f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."

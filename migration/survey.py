@@ -14,7 +14,7 @@ from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, sourc
 from ..proto.delays import BINDING, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import OFFSET_GAPS, gaps_of
+from ..proto.restores import RESTORES, common_end, restores_of
 from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import Target, TargetTopic
@@ -146,21 +146,17 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
     ]
-    return [pair._replace(problem=pair.problem or _gap_problem(target, pair)) for pair in pairs]
+    return [pair._replace(problem=pair.problem or _restore_problem(target, pair)) for pair in pairs]
 
 
-def _gap_problem(target: Target, pair: Pair) -> str:
-    """Says why the copy must not get a new gap of its restored source, or returns "".
-
-    If it has records there, groups and queues would skip them after a promotion.
-    """
-    if pair.target is None or OFFSET_GAPS not in pair.changes:
+def _restore_problem(target: Target, pair: Pair) -> str:
+    """Says why the copy cannot follow a restore of its source, or returns ""."""
+    if pair.target is None or RESTORES not in pair.changes:
         return ""
     for name, end in target.offsets(pair.partitions, LATEST).items():
-        known = gaps_of(pair.target.settings[OFFSET_GAPS], name.partition)
-        for gap in gaps_of(pair.changes[OFFSET_GAPS], name.partition):
-            if gap not in known and gap.start < end < gap.stop:
-                return f"the source has lost the records of {name} from offset {gap.start} on. {start_over(pair.name)}"
+        lost_from = common_end(pair.target.info.restores, restores_of(pair.changes[RESTORES]), name.partition)
+        if lost_from is not None and lost_from < end:
+            return f"the source has lost the records of {name} from offset {lost_from} on. {start_over(pair.name)}"
     return ""
 
 

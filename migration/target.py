@@ -10,11 +10,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from ..client.admin import Admin, AsyncAdmin
+from ..client.admin import Admin
 from ..client.config import admin_config
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
-from ..client.operations.offset_gaps import leave_gap, move_groups_past
 from ..client.structs import (
     EARLIEST,
     LATEST,
@@ -31,7 +30,6 @@ from ..proto.copies import COPY_OF, FOR_DELAYS, TOPIC_IDS
 from ..proto.copy_notes import NOTES, Note
 from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
-from ..proto.offset_gaps import Gaps
 from .source import PARTITION_BYTES, AbortedTransaction, Bounds, Fetched
 
 PROMOTIONS: Final = f"{NOTES}-promoted"
@@ -177,18 +175,6 @@ class Target:
         bounds = Bounds(response.log_start_offset, response.last_stable_offset, response.high_watermark)
         aborted = [AbortedTransaction(entry.first_offset, entry.producer_id) for entry in response.aborted_transactions]
         return Fetched(response.records, bounds, aborted)
-
-    def leave_gaps(self, copies: Iterable[TopicInfo]) -> None:
-        """Ends these copies with a gap, and moves the groups that had caught up past it."""
-
-        async def leave() -> None:
-            async with AsyncAdmin(**self._arguments) as admin:
-                gaps: dict[TopicPartition, Gaps] = {}
-                for topic in copies:
-                    gaps.update(await leave_gap(admin, topic))
-                await move_groups_past(admin, gaps, excluded_prefix=NOTES)
-
-        loop_thread().run(leave())
 
     def offsets_of(self, group: str, *, is_share_group: bool = False) -> dict[TopicPartition, int]:
         """Returns the committed offsets of a group, or the start offsets of a share group."""

@@ -102,7 +102,7 @@ class Follower:
             node = replay.apply(record)
             if node is not None and node in self.awaited:
                 self.awaited[node] = True
-        replay.advance_to(position)
+        replay.position = position
 
     def _new_replay(self) -> Replay:
         state = State(self._default_level, self._info.cluster_id_floor)

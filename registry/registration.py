@@ -279,14 +279,13 @@ def _find(state: State, answers: Answers, submission: Submission, versions: list
 def _id_for(state: State, context: str, content: Content) -> int:
     same = {version.id for version in state.with_guid(content.guid()) if version.context == context}
     known = [schema_id for schema_id in same if state.with_id(context, schema_id)[-1].content == content]
-    highest_id = max(state.highest_ids.get(context, 0), state.id_floor, state.cluster_id_floor)
+    highest_id = max(state.highest_ids.get(context, 0), state.cluster_id_floor)
     return min(known, default=highest_id + 1)
 
 
 def _next_version(state: State, subject: str) -> int:
-    """A new subject begins at 1 even after a restore, because references and scripts expect that version."""
-    versions = state.subjects.get(subject)
-    return max(state.id_floor, *versions) + 1 if versions else 1
+    """Unlike ids, versions do not jump after a restore, because clients count through them."""
+    return max(state.subjects.get(subject, ()), default=0) + 1
 
 
 def _add(version: Version, warnings: list[str], removes: tuple[Item, ...] = ()) -> Decision:

@@ -11,7 +11,6 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final
 
-from ..proto.offset_gaps import id_floor
 from .log import LogRecord
 from .records import CLEANUP_HEADERS, Item, Key, KeyType, UnreadableRecordError, decode_key, decode_value
 from .sizes import item_size
@@ -66,11 +65,6 @@ class Replay:
             self._counters["odd_records"] += 1
             logger.warning("registry_record_skipped offset=%d reason=%s", record.offset, error)
         return None
-
-    def advance_to(self, position: int) -> None:
-        """Notes that all records before this offset are applied. A gap in the offsets makes one in the ids."""
-        self.position = position
-        self.state.id_floor = id_floor(position)
 
     def owner_of(self, item: Item, writer: str) -> str:
         """Returns the owner of an item, which is `writer` if it is new.

@@ -24,8 +24,7 @@ class State:
         self.configs: dict[str, Json] = {}
         self.modes: dict[str, str] = {}
         self.highest_ids: dict[str, int] = {}  # by context; never falls
-        self.id_floor = 0  # ids and versions up to here may have been given out in a history that was lost (rule 51)
-        self.cluster_id_floor = cluster_id_floor  # the same by the gaps in other topics, as a backup may lack this one
+        self.cluster_id_floor = cluster_id_floor  # a history that was lost may have used the ids up to here (rule 51)
         self.deleted_ids: dict[tuple[str, int], str] = {}  # by context and id: the GUID at its first hard delete
         self.stored_bytes = 0  # an estimate of the memory that all this takes
         self._by_id: dict[tuple[str, int], dict[_Place, None]] = {}

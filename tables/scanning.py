@@ -12,11 +12,9 @@ from typing import Any, Final, Unpack
 
 import pyarrow as pa
 
-from ..client.operations.partitions import GapsByPartition
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
-from ..proto.offset_gaps import offset_before, offsets_between
 from .changes.latest import Latest, Records
 from .changes.reader import ChangeReader, are_envelopes
 from .connection import Connection, ConnectionArguments
@@ -26,7 +24,7 @@ from .interfaces import RecordSource
 from .progress import progress_bar
 from .raw import RAW
 from .selection import checked_names, columns_named
-from .source import Ranges, gaps_in, length_of, read_ranges
+from .source import Ranges, length_of, read_ranges
 from .sources import source_of
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
@@ -85,24 +83,22 @@ def scan(
     with link.source() as source:
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
-        find_gaps = partial(gaps_in, source, topic)
-        starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END), find_gaps)
-        ends = ends or starts
-        chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
-        ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
-        gaps = find_gaps(ranges)
+        starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
+    ends = ends or starts
+    chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
+    ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
 
     registry = None if raw else link.registry()
-    sample = pa.RecordBatch.from_pylist([], RAW) if raw else _sample(link, ranges, gaps, sample_size)
+    sample = pa.RecordBatch.from_pylist([], RAW) if raw else _sample(link, ranges, sample_size)
     if registry is None and schema is None and seem_to_name_schemas(sample):
         logging.getLogger(__name__).warning(NO_REGISTRY, topic)
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
     reader = ChangeReader(decoder, has_envelopes=latest and are_envelopes(decoder, sample), unwrap=unwrap)
     rows = _Rows(reader, on_error, names_of_columns)
-    return Scan(topic, ranges, link, rows, topic_id, ranges if latest else None, progress, gaps)
+    return Scan(topic, ranges, link, rows, topic_id, ranges if latest else None, progress)
 
 
-def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) -> pa.RecordBatch:
+def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
     """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
     end_count = 2 * sum(start < end for start, end in ranges.values())
     length = max(1, size // max(1, end_count))
@@ -113,10 +109,10 @@ def _sample(link: Connection, ranges: Ranges, gaps: GapsByPartition, size: int) 
             for partition, (start, end) in ranges.items():
                 head_end = min(start + length, end)
                 heads[partition] = (start, head_end)
-                tails[partition] = (max(head_end, offset_before(end, length, gaps.get(partition, ()))), end)
+                tails[partition] = (max(head_end, end - length), end)
             table = pa.Table.from_batches([*_read_limited(source, heads), *_read_limited(source, tails)], RAW)
             has_value = table["_value"].null_count < len(table)
-            has_read_all = length_of(heads, gaps) + length_of(tails, gaps) == length_of(ranges, gaps)
+            has_read_all = length_of(heads) + length_of(tails) == length_of(ranges)
             if has_value or has_read_all:
                 return pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *table.to_batches()])
             length *= 8
@@ -157,7 +153,6 @@ class Scan:
     _latest_in: Ranges | None
     """With `latest`, the ranges before any split: a record of one part may be replaced by one of any other part."""
     _shows_progress: bool
-    _gaps: GapsByPartition
 
     @property
     def schema(self) -> pa.Schema:
@@ -176,31 +171,29 @@ class Scan:
         if n < 1:
             raise ValueError("n must be at least 1")
         parts: list[Ranges] = [{} for _ in range(n)]
-        total = length_of(self.ranges, self._gaps)
-        reached = 0  # the number of offsets up to the end of the current partition
+        total = length_of(self.ranges)
+        before = 0  # the number of offsets in the earlier partitions
         for name, (start, end) in self.ranges.items():
-            gaps = self._gaps.get(name, ())
-            reached += offsets_between(start, end, gaps)
-            counts_after = [max(0, reached - total * number // n) for number in range(1, n + 1)]
-            cuts = [start, *(max(start, offset_before(end, count, gaps)) for count in counts_after)]
+            cuts = [min(end, start + max(0, total * number // n - before)) for number in range(n + 1)]
             for part, first, last in zip(parts, cuts, cuts[1:], strict=False):
                 if first < last:
                     part[name] = first, last
+            before += end - start
         return [replace(self, ranges=part, _shows_progress=False) for part in parts]
 
     def __repr__(self) -> str:
-        what = f"{'the latest of ' if self._latest_in else ''}up to {length_of(self.ranges, self._gaps):,} records"
+        what = f"{'the latest of ' if self._latest_in else ''}up to {length_of(self.ranges):,} records"
         columns = "".join(f"\n  {field.name}: {field.type}" for field in self.schema)
         return f"Scan of {self.topic}: {what} in {len(self.ranges)} partition(s){columns}"
 
     def _batches(self) -> Iterator[pa.RecordBatch]:
         rows = copy.deepcopy(self._rows)  # DuckDB reads in several threads at once
         all_ranges = self._latest_in or {}
-        total = length_of(self.ranges, self._gaps) + length_of(all_ranges, self._gaps)
-        with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as show:
+        total = length_of(self.ranges) + length_of(all_ranges)
+        with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as advance:
 
             def read(ranges: Ranges) -> Iterator[pa.RecordBatch]:
-                for raw in read_ranges(source, ranges, lambda passed: show(length_of(passed, self._gaps))):
+                for raw in read_ranges(source, ranges, advance):
                     yield from rows.slices(raw)
 
             yield from rows.of(read(self.ranges), partial(read, all_ranges) if self._latest_in else None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
 from operator import attrgetter
@@ -18,13 +18,11 @@ from ..client.arguments import CommonArguments
 from ..client.batch_consumer import BatchConsumer
 from ..client.consume.collector import without_collector
 from ..client.consume.fetched_records import Polled
-from ..client.operations.partitions import GapsByPartition
 from ..client.operations.reading import POLL_TO_END_MS, Offsets
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from ..proto.build_info import IS_COMPILED
-from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError, TopicAuthorizationFailedError
+from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
-from ..proto.offset_gaps import GAP_MIN, OFFSET_GAPS, gaps_of, offsets_between
 from .interfaces import RecordSource
 from .raw import from_lists
 from .raw_reader import RawReader
@@ -127,26 +125,17 @@ def _from_records(polled: Polled) -> pa.RecordBatch | None:
     return from_lists(*columns)
 
 
-def gaps_in(source: RecordSource, topic: str, ranges: Ranges) -> GapsByPartition:
-    """Returns the gaps that restores have left in these ranges. They are only for counting, so they may be unknown."""
-    if any(end - start >= GAP_MIN for start, end in ranges.values()):
-        with suppress(TopicAuthorizationFailedError):
-            setting = source.topic_settings(topic).get(OFFSET_GAPS, "")
-            return {name: gaps_of(setting, name.partition) for name in ranges}
-    return {}
-
-
-def length_of(ranges: Ranges, gaps: GapsByPartition) -> int:
-    """Returns the number of offsets in these ranges that can have a record."""
-    return sum(offsets_between(start, end, gaps.get(name, ())) for name, (start, end) in ranges.items())
+def length_of(ranges: Ranges) -> int:
+    """Returns the number of offsets in these ranges."""
+    return sum(max(0, end - start) for start, end in ranges.values())
 
 
 def read_ranges(
-    source: RecordSource, ranges: Ranges, advance: Callable[[Ranges], None] = lambda _: None
+    source: RecordSource, ranges: Ranges, advance: Callable[[int], None] = lambda _: None
 ) -> Iterator[pa.RecordBatch]:
     """Reads partitions of one topic, each from its first offset to before its second. No batch is empty.
 
-    :param advance: gets the offsets that each poll has passed
+    :param advance: gets the number of offsets that each poll has passed
     :raises OffsetOutOfRangeError: records of a range have been deleted
     :raises KafkaTimeoutError: no partition has advanced for the source's `api_timeout_ms`
     """
@@ -165,7 +154,7 @@ def read_ranges(
 
         reached = {partition: source.position(partition) for partition in positions}
         moved = {partition: offset for partition, offset in reached.items() if offset != positions[partition]}
-        advance({name: (positions[name], min(offset, ends[name])) for name, offset in moved.items()})
+        advance(sum(min(offset, ends[partition]) - positions[partition] for partition, offset in moved.items()))
         positions |= moved
         for partition, offset in moved.items():
             if offset >= ends[partition]:

@@ -21,7 +21,6 @@ from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
 from ...proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
-from ...proto.offset_gaps import offsets_between
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
@@ -400,10 +399,6 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         for shard in self._active_shards():
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
-
-    def lag(self, partition: TopicPartition, offset: int, end_offset: int) -> int:
-        """Returns how far a committed offset is behind the end of its partition."""
-        return offsets_between(offset, end_offset, self._image.offset_gaps(*partition))
 
     def offsets_of(self, group_id: str) -> OffsetsOfGroup | None:
         """Returns the committed offsets of a group, or None unless this broker coordinates it."""

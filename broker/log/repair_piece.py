@@ -86,7 +86,7 @@ def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache, *, has_g
     epoch, next_start = epochs.span_at(first_offset)
     end_offset = min(end_offset, next_start or end_offset)
     if has_gaps and end_offset - first_offset > 2 * RELATIVE_OFFSET_MAX:
-        # Filling the gap of a restore would take hundreds of thousands of segments.
+        # Filling the far jump of a copy could take hundreds of thousands of segments.
         return Piece(first_offset, end_offset, filler(first_offset, first_offset + 1, epoch or 0))
     end_offset = min(end_offset, first_offset + RELATIVE_OFFSET_MAX)
     return Piece(first_offset, end_offset, filler(first_offset, end_offset, epoch or 0))

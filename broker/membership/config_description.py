@@ -46,7 +46,7 @@ from ...cluster.topic_names import topic_name_error
 from ...cluster.topic_tuning import WITHOUT_EFFECT
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
 
 RESOURCE_TYPES: Final = (
@@ -151,7 +151,7 @@ class ConfigDescriber:
             if key.name in overrides:
                 synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
             is_ignored = key.name in WITHOUT_EFFECT
-            read_only = key.name == OFFSET_GAPS  # so that MirrorMaker does not give it to another topic
+            read_only = key.name == RESTORES  # so that MirrorMaker does not give it to another topic
             yield described_by(
                 key.name, synonyms, key.type, key.documentation, read_only=read_only, is_ignored=is_ignored
             )

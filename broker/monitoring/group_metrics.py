@@ -64,4 +64,4 @@ def _lags(groups: GroupCoordinator, end_offset_of: EndOffsetOf) -> Iterator[Samp
         for name, value in tuple(offsets.items()):
             end_offset = end_offset_of(name)
             if end_offset is not None:
-                yield Sample(groups.lag(name, value.offset, end_offset), f"{group},{labels_of(*name)}")
+                yield Sample(max(0, end_offset - value.offset), f"{group},{labels_of(*name)}")

@@ -26,7 +26,6 @@ from ...cluster.topic_config import TopicConfig, is_throttled
 from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
-from ...proto.offset_gaps import Gaps, gaps_of
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ...transport.backoff import Backoff
 from ..log.disk_gauge import DiskGauge
@@ -345,12 +344,6 @@ class Partition:
         """The first offset that clients can read. `log.log_start_offset` is the first one on this disk."""
         tiered_start = self.bucket.tiered_start
         return self.log.log_start_offset if tiered_start is None else tiered_start
-
-    @property
-    def gaps(self) -> Gaps:
-        """The offsets that restores have left unused."""
-        setting = self.config.klamm_offset_gaps
-        return gaps_of(setting, self.topic_id_partition.partition) if setting else ()
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]:
         """Returns the end of an epoch for clients, even if only the bucket still has its records."""

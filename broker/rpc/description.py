@@ -14,7 +14,7 @@ from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES
 
 
 def describe_broker(
@@ -66,7 +66,7 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
         is_internal=is_internal_topic(topic.name),
         delays_for=image.topic_overrides(topic.name).get(BINDING, ""),
         is_copy=bool(image.topic_overrides(topic.name).get(COPY_OF)),
-        offset_gaps=image.topic_overrides(topic.name).get(OFFSET_GAPS, ""),
+        restores=image.topic_overrides(topic.name).get(RESTORES, ""),
     )
 
 

@@ -15,7 +15,7 @@ from ...proto import broker_pb2
 from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.identifiers import GRPC_LISTENER, BrokerId, TopicId
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES
 from .description import describe_brokers, describe_missing_topic, describe_topic
 
 
@@ -51,11 +51,11 @@ class MetadataDescriptions:
     def _topic(self, image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicDescription:
         known = self._known.get(topic.topic_id)
         settings = image.topic_overrides(topic.name)
-        shown = settings.get(BINDING, ""), bool(settings.get(COPY_OF)), settings.get(OFFSET_GAPS, "")
+        shown = settings.get(BINDING, ""), bool(settings.get(COPY_OF)), settings.get(RESTORES, "")
         if (
             known is None
             or known[0] is not topic
-            or (known[1].delays_for, known[1].is_copy, known[1].offset_gaps) != shown
+            or (known[1].delays_for, known[1].is_copy, known[1].restores) != shown
         ):
             known = self._known[topic.topic_id] = (topic, describe_topic(image, topic))
         return known[1]

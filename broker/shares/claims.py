@@ -66,7 +66,7 @@ class Claims:
         Returns False if it must be called again before anything is delivered. Each call reads the log only once, so
         that other clients are served in between.
         """
-        core.advance_log_start(self._partition.start_offset, self._partition.gaps)
+        core.advance_log_start(self._partition.start_offset)
         end_offsets = core.end_offset, self._reader.end_offset
         if end_offsets == self._blocked_at:
             return True

@@ -179,7 +179,7 @@ class LedPartition:
         end_offset = self.reader.end_offset
         if core is None or (self.claims and not self._decide_claims(now_ms)) or core.has_acquired_all(end_offset):
             return None
-        core.advance_log_start(self.partition.start_offset, self.partition.gaps)
+        core.advance_log_start(self.partition.start_offset)
         offset = core.next_offset(demand, end_offset, now_ms)
         if offset is None or not self.state.is_leased(self._leader, now_ms):
             return None

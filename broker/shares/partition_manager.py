@@ -89,7 +89,7 @@ class SharePartitionManager:
             core = SharePartition(stored, rules_of(settings))
             if stored.leader_epoch >= 0 or 0 <= stored.log_epoch < leading[1].leader_epoch:
                 core.truncate(end_of_known_records(replica, stored))
-        core.advance_log_start(replica.start_offset, replica.gaps)
+        core.advance_log_start(replica.start_offset)
         if led is not None:
             led.changed()
         is_stable = settings.share_isolation_level == "read_committed"

@@ -25,7 +25,6 @@ from itertools import chain, pairwise
 from typing import Final
 
 from ...proto.errors import ErrorCode
-from ...proto.offset_gaps import Gaps, offsets_between
 from .delivery import (
     Acknowledgement,
     AcknowledgeType,
@@ -72,7 +71,6 @@ class SharePartition:
         self._records = RecordRuns(snapshot)
         self._updates = UpdateChooser()
         self._log_start_offset = 0
-        self._gaps: Gaps = ()
         self._was_weighted = False  # the last records that were acquired
         self.rules = DeliveryRules(delivery_count_limit=0)
         self.configure(rules)
@@ -291,8 +289,7 @@ class SharePartition:
     def _skip(self, first_offset: int, last_offset: int) -> None:
         for run in self._records.between(first_offset, last_offset):
             if run.status.state is _AVAILABLE:
-                deleted_end = min(run.last_offset + 1, self._log_start_offset)
-                self.deleted += offsets_between(run.first_offset, deleted_end, self._gaps)
+                self.deleted += max(min(run.last_offset + 1, self._log_start_offset) - run.first_offset, 0)
                 self._change(run, FINAL)
 
     def _held_by(self, member_id: str) -> list[Run]:
@@ -442,12 +439,8 @@ class SharePartition:
 
     # --- the log ---------------------------------------------------------------------------------------------
 
-    def advance_log_start(self, log_start_offset: int, gaps: Gaps = ()) -> None:
-        """Makes deleted records final. Those that are acquired or wait for their dead letters are decided as usual.
-
-        :param gaps: those that restores have left in the log, which count neither as deleted nor as waiting
-        """
-        self._gaps = gaps
+    def advance_log_start(self, log_start_offset: int) -> None:
+        """Makes deleted records final. Those that are acquired or wait for their dead letters are decided as usual."""
         if log_start_offset > self._log_start_offset:
             self._log_start_offset = log_start_offset
             self._skip(self.start_offset, log_start_offset - 1)
@@ -531,7 +524,7 @@ class SharePartition:
                 attempts += [0] * (count - len(attempts))
                 attempts[count - 1] += run.size
         delayed = sum(run.size for run in records.where(_AVAILABLE, lambda status: status.due_ms > now_ms))
-        waiting = counts[_AVAILABLE] - delayed + offsets_between(records.end_offset, end_offset, self._gaps)
+        waiting = counts[_AVAILABLE] - delayed + max(end_offset - records.end_offset, 0)
         parts = waiting, counts[_ACQUIRED], delayed, counts[_ARCHIVING]
         end_offset = max(end_offset, records.end_offset)  # a new leader's high watermark may lag
         return Progress(records.start_offset, end_offset, sum(parts), *parts, tuple(attempts), "", self.deleted)

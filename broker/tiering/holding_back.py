@@ -14,8 +14,8 @@ The reverse is not needed, because older progress only repeats jobs.
 Other ties are unknown, such as that between the input and the output of a program without transactions. So a round
 names the last *whole* round, which has held nothing back, and the sweep keeps that one.
 
-Groups may have consumed more of a partition than the round has. Their offsets are then in the gap that a restore
-leaves (rule 51).
+Groups may have consumed more of a partition than the round has. A restore lowers their offsets to its end
+(rule 51).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decides what a restore from a bucket changes in a partition of __consumer_offsets (rule 51). Pure.
 
-Groups lose their members, so that no client of the lost cluster can commit without joining again. Offsets at the end of
-a partition move past its gap, so that Kafka's tools show no lag for a group that had caught up.
+Groups lose their members, so that no client of the lost cluster can commit without joining again. Offsets beyond the end
+of a partition are lowered to it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import Final
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import WireError
-from ...proto.offset_gaps import past_last_gap
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.effects import StateRecord
 from ..coordination.replay import LogRecord, TransactionalRecord, TransactionalReplay
@@ -72,7 +71,8 @@ def _change_of(key: bytes, value: bytes, image: MetadataImage, now_ms: int) -> S
         return group_metadata_record(name.group, empty, now_ms)
     if isinstance(name, OffsetKey) and not image.topic_config(name.topic).klamm_copy_of:
         commit = parse_offset_value(value)
-        offset = past_last_gap(commit.offset, image.offset_gaps(name.topic, name.partition))
+        restores = image.restores(name.topic)
+        offset = min(commit.offset, restores[-1].end_of(name.partition)) if restores else commit.offset
         if offset != commit.offset:
             return offset_record(name, commit._replace(offset=Offset(offset), leader_epoch=None))
     return None

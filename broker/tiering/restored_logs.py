@@ -15,8 +15,8 @@ from typing import Any, Final, TypeVar
 from ...cluster.image import MetadataImage
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
-from ...proto.records.batch import batches, gap_batches
-from ...proto.records.transaction_marker import TransactionMarker, encode_marker
+from ...proto.records.batch import batches, filler
+from ...proto.records.transaction_marker import TransactionMarker, closing_marker, encode_marker
 from ...proto.rounds_pb2 import RestorePlan, RoundPartition, RoundTail, Tail
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
@@ -95,7 +95,7 @@ class RestoredPartition:
             self.complete_below = end_offset
 
     def finish(self, image: MetadataImage, now_ms: int) -> None:
-        """Leaves the gap, aborts the open transactions, and fences the clients of the lost cluster.
+        """Takes the logs to their end, aborts the open transactions, and fences the clients of the lost cluster.
 
         :param image: the metadata of the restored cluster
         """
@@ -104,15 +104,14 @@ class RestoredPartition:
         if self.complete_below < end_offset and not self.entry.is_left_out:
             raise self._incomplete()
         for log in self.logs:
-            if log.log_end_offset < end_offset:  # the last records were compacted or left out, perhaps with a gap
-                empty = gap_batches(log.log_end_offset, end_offset, self._last_epoch(log))
-                log.append_as_follower(empty, now_ms=now_ms, gaps=True)
+            is_copy = bool(image.topic_config(log.topic_partition.topic).klamm_copy_of)
+            if log.log_end_offset < end_offset:  # the last records were compacted or left out
+                log.append_as_follower(self._last_batch(log, is_copy=is_copy), now_ms=now_ms, gaps=True)
             log.advance_log_start_to(self.start_offset)
-            if image.topic_config(log.topic_partition.topic).klamm_copy_of:
+            if is_copy:
                 continue  # its next offsets, and the ends of its transactions, come from its source
             producer_ids = [ProducerId(producer_id) for producer_id in log.producer_states]
             writing = [producer_id for producer_id in producer_ids if log.open_transaction(producer_id) is not None]
-            self._leave_gap(log, image, len(writing), now_ms)
             for producer_id in writing:
                 marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
                 log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
@@ -122,18 +121,13 @@ class RestoredPartition:
             elif log.topic_partition.topic == OFFSETS_TOPIC:
                 _restore_groups(log, image, leader_epoch, now_ms)
 
-    def _leave_gap(self, log: PartitionLog, image: MetadataImage, marker_count: int, now_ms: int) -> None:
-        """Takes the log to the end of its gap, apart from the last offsets, which are for the abort markers.
-
-        The gap belongs to the old epoch, so that a consumer in it reads on, and sees no truncation (KIP-320).
-        """
-        gaps = image.offset_gaps(*log.topic_partition)
-        if gaps and (gap_end := gaps[-1].stop - marker_count) > log.log_end_offset:
-            empty = gap_batches(log.log_end_offset, gap_end, self._last_epoch(log))
-            log.append_as_follower(empty, now_ms=now_ms, gaps=True)
-
-    def _last_epoch(self, log: PartitionLog) -> int:
-        return max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
+    def _last_batch(self, log: PartitionLog, *, is_copy: bool) -> bytes:
+        """Returns a batch for the round's last offset, which has no record."""
+        end_offset = self.entry.end_offset
+        leader_epoch = max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
+        if is_copy:  # the copier would take a marker for a difference from the source
+            return filler(end_offset - 1, end_offset, leader_epoch)
+        return closing_marker(end_offset - 1, leader_epoch)
 
     @contextmanager
     def named_in_errors(self) -> Iterator[None]:

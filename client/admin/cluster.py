@@ -24,6 +24,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
+from ...proto.restores import restores_of
 from ..arguments import CommonArguments
 from ..config import admin_config
 from ..network.cluster_client import ClusterClient
@@ -197,10 +198,13 @@ class AsyncAdmin(
             if code is not ErrorCode.NONE:
                 raise error_for(code, f"topic {topic.name!r}: {topic.error_message or code.message}")
             partitions = sorted(topic.partitions, key=lambda entry: entry.partition)
-            infos = tuple(partition_info(topic.name, entry, topic.offset_gaps) for entry in partitions)
+            infos = tuple(partition_info(topic.name, entry) for entry in partitions)
             delays_for = UUID(topic.delays_for) if topic.delays_for else None
             topic_id = UUID(bytes=topic.topic_id)
-            described.append(TopicInfo(topic.name, topic_id, topic.is_internal, infos, delays_for, topic.is_copy))
+            restores = restores_of(topic.restores)
+            described.append(
+                TopicInfo(topic.name, topic_id, topic.is_internal, infos, delays_for, topic.is_copy, restores)
+            )
         return described
 
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:

@@ -18,7 +18,6 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
-from ...proto.offset_gaps import offsets_between
 from ..queue_settings import (
     ATTEMPTS,
     BACKOFF,
@@ -67,7 +66,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
             if not (first := firsts.get(partition)) or not (end := ends.get(partition)):
                 return None
             start = max(first.offset, sent[partition].offset if partition in sent else 0)
-            count += offsets_between(start, end.offset, topic.partitions[partition.partition].gaps)
+            count += max(0, end.offset - start)
         return count
 
     async def ensure_queue(

@@ -24,7 +24,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import ErrorCode, TopicAuthorizationFailedError
 from ...proto.identifiers import NONE_ID, TopicPartition
-from ...proto.offset_gaps import gaps_of
+from ...proto.restores import restores_of
 from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, BucketInfo, PartitionInfo, TopicInfo
 
 
@@ -183,7 +183,7 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
     same = known is not None and known.info.topic_id == topic_id
     partitions = []
     for partition in sorted(description.partitions, key=lambda entry: entry.partition):
-        info = partition_info(name, partition, description.offset_gaps)
+        info = partition_info(name, partition)
         if same and known is not None and partition.partition < len(known.info.partitions):
             before = known.info.partitions[partition.partition]
             if before.leader_epoch > info.leader_epoch:
@@ -191,11 +191,14 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
         partitions.append(info)
     leaders = tuple(None if entry.leader is None else Leader(entry.leader, entry.leader_epoch) for entry in partitions)
     delays_for = UUID(description.delays_for) if description.delays_for else None
-    topic = TopicInfo(name, topic_id, description.is_internal, tuple(partitions), delays_for, description.is_copy)
+    restores = restores_of(description.restores)
+    topic = TopicInfo(
+        name, topic_id, description.is_internal, tuple(partitions), delays_for, description.is_copy, restores
+    )
     return _Topic(topic, leaders, end_offset, serialized)
 
 
-def partition_info(topic: str, partition: PartitionDescription, offset_gaps: str = "") -> PartitionInfo:
+def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo:
     """Converts the description of a partition to the public type."""
     return PartitionInfo(
         topic=topic,
@@ -210,7 +213,6 @@ def partition_info(topic: str, partition: PartitionDescription, offset_gaps: str
         removing_replicas=tuple(partition.removing_replicas),
         eligible_leader_replicas=tuple(partition.eligible_leader_replicas),
         unclean_leader_epoch=partition.unclean_leader_epoch,
-        gaps=gaps_of(offset_gaps, partition.partition),
     )
 
 

@@ -6,10 +6,8 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import offsets_between
-from ..structs import LATEST, GroupDescription, MemberDescription, OffsetAndMetadata, PartitionInfo
+from ..structs import LATEST, GroupDescription, MemberDescription, OffsetAndMetadata
 from .offsets import OffsetsByTime, offsets_by_time
-from .partitions import all_partitions, gaps_by_partition
 
 if TYPE_CHECKING:
     from ..admin import Admin
@@ -36,28 +34,21 @@ def group_lag(admin: Admin, group: GroupDescription) -> list[PartitionLag]:
     """Returns the lag in each partition that the group has committed an offset for, or has assigned to a member."""
     committed = admin.list_consumer_group_offsets(group.group_id)
     assigned = (partition for member in group.members for partition in member.assignment)
-    metadata = all_partitions(admin)
-    ends = offsets_by_time(admin, {*committed, *assigned}, [LATEST], metadata)
-    return partition_lags(committed, ends, group.members, metadata)
+    return partition_lags(committed, offsets_by_time(admin, {*committed, *assigned}, [LATEST]), group.members)
 
 
 def partition_lags(
     committed: Mapping[TopicPartition, OffsetAndMetadata],
     offsets: Mapping[TopicPartition, OffsetsByTime],
     members: Iterable[MemberDescription] = (),
-    metadata: Iterable[PartitionInfo] = (),
 ) -> list[PartitionLag]:
-    """Computes the lag from committed offsets and the LATEST offsets of logs, sorted by partition. Pure.
-
-    :param metadata: the description of the partitions, whose gaps do not count
-    """
-    gaps = gaps_by_partition(metadata)
+    """Computes the lag from committed offsets and the LATEST offsets of logs, sorted by partition. Pure."""
     readers = {partition: member for member in members for partition in member.assignment}
     lags = []
     for partition in sorted({*committed, *readers}):
         offset = committed[partition].offset if partition in committed else None
         end = offsets.get(partition, {}).get(LATEST)
-        lag = None if offset is None or end is None else offsets_between(offset, end, gaps.get(partition, ()))
+        lag = None if offset is None or end is None else max(0, end - offset)
         member = readers.get(partition)
         reader = (None, None, None) if member is None else (member.member_id, member.host, member.client_id)
         lags.append(PartitionLag(*partition, offset, end, lag, *reader))

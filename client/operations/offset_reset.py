@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import GroupIdNotFoundError, KafkaError, NonEmptyGroupError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import Gaps, shifted
 from ..structs import EARLIEST, LATEST, GroupDescription, OffsetAndMetadata
 from .offsets import OffsetsByTime, offsets_by_time
-from .partitions import Scope, all_partitions, gaps_by_partition, name_of, select_partitions
+from .partitions import Scope, name_of, select_partitions
 
 if TYPE_CHECKING:
     from ..admin import Admin
@@ -38,9 +37,7 @@ class OffsetReset:
         """The timestamps whose offsets `new_offset` needs."""
         return {EARLIEST, LATEST} if self.timestamp is None else {EARLIEST, LATEST, self.timestamp}
 
-    def new_offset(
-        self, partition: TopicPartition, committed: int | None, offsets: OffsetsByTime, gaps: Gaps = ()
-    ) -> int | None:
+    def new_offset(self, partition: TopicPartition, committed: int | None, offsets: OffsetsByTime) -> int | None:
         """Returns the new offset, within the range of the log. None if an offset that it needs is unknown. Pure.
 
         :raises KafkaError: there is no committed offset to shift
@@ -55,7 +52,7 @@ class OffsetReset:
         elif committed is None and self.shift is not None:
             raise KafkaError(f"{partition} has no committed offset to shift; use another option, such as --to-earliest")
         else:
-            wanted = None if committed is None else shifted(committed, self.shift or 0, gaps)
+            wanted = None if committed is None else committed + (self.shift or 0)
         return end if wanted is None else min(max(wanted, start), end)
 
 
@@ -115,13 +112,8 @@ def new_offsets(
 
     :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader
     """
-    metadata = all_partitions(admin)
-    gaps = gaps_by_partition(metadata)
-    offsets = offsets_by_time(admin, partitions, reset.timestamps, metadata)
-    targets = {
-        name: reset.new_offset(name, old.get(name), by_time, gaps.get(name, ()))
-        for name, by_time in sorted(offsets.items())
-    }
+    offsets = offsets_by_time(admin, partitions, reset.timestamps)
+    targets = {name: reset.new_offset(name, old.get(name), by_time) for name, by_time in sorted(offsets.items())}
     new = {name: offset for name, offset in targets.items() if offset is not None}
     if missing := [str(name) for name in partitions if name not in new]:
         raise UnknownTopicOrPartitionError(f"{', '.join(missing)}: the partition does not exist or has no leader")

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 
 from ...proto.errors import UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import Gaps
 from ..structs import PartitionInfo
 from .wording import did_you_mean
 
 if TYPE_CHECKING:
     from ..admin import Admin
-
-GapsByPartition = Mapping[TopicPartition, Gaps]
 
 Scope = Mapping[str, Set[int]]
 """Topics and their partitions. An empty set means all partitions of the topic."""
@@ -23,11 +20,6 @@ Scope = Mapping[str, Set[int]]
 def all_partitions(admin: Admin) -> list[PartitionInfo]:
     """Returns the partitions of all topics."""
     return [partition for topic in admin.describe_topics() for partition in topic.partitions]
-
-
-def gaps_by_partition(partitions: Iterable[PartitionInfo]) -> GapsByPartition:
-    """Returns the gaps of those partitions that have any."""
-    return {name_of(partition): partition.gaps for partition in partitions if partition.gaps}
 
 
 def name_of(partition: PartitionInfo) -> TopicPartition:

@@ -13,14 +13,12 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import offset_before, shifted
 from ..structs import EARLIEST, LATEST, ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from .record_range import Position, RecordRange
 from .wording import did_you_mean
 
 if TYPE_CHECKING:
     from ..admin import Admin
-    from .partitions import GapsByPartition
 
 Offsets = dict[TopicPartition, int]
 
@@ -142,29 +140,22 @@ def partitions_of(consumer: RangeConsumer, topics: Sequence[str], numbers: Colle
 
 
 def offsets_of_range(
-    consumer: RangeConsumer,
-    partitions: Collection[TopicPartition],
-    wanted: RecordRange,
-    find_gaps: Callable[[dict[TopicPartition, tuple[int, int]]], GapsByPartition] = lambda _: {},
+    consumer: RangeConsumer, partitions: Collection[TopicPartition], wanted: RecordRange
 ) -> tuple[Offsets, Offsets | None]:
     """Returns where a range starts and ends in each partition, within the records that exist now.
 
     It may read records, and then leaves the consumer without partitions.
-
-    :param find_gaps: returns the gaps that restores have left in some ranges. Relative positions do not count them
     """
     firsts = consumer.beginning_offsets(partitions)
     ends = consumer.end_offsets(partitions)
 
     def offsets_at(position: Position) -> Offsets:
-        is_relative = position.timestamp in (EARLIEST, LATEST) and position.offset != 0
-        gaps = find_gaps({name: (firsts[name], ends[name]) for name in partitions}) if is_relative else {}
         if position.timestamp == LATEST:
-            return _before_last_records(consumer, -position.offset, firsts, ends, gaps)
+            return _before_last_records(consumer, -position.offset, firsts, ends)
         if position.timestamp is None:
             offsets = dict.fromkeys(partitions, position.offset)
         elif position.timestamp == EARLIEST:
-            offsets = {name: shifted(first, position.offset, gaps.get(name, ())) for name, first in firsts.items()}
+            offsets = {name: first + position.offset for name, first in firsts.items()}
         else:
             by_time = consumer.offsets_for_times(dict.fromkeys(partitions, position.timestamp))
             offsets = {name: ends[name] if at is None else at.offset for name, at in by_time.items()}
@@ -173,16 +164,13 @@ def offsets_of_range(
     return offsets_at(wanted.start), None if wanted.end is None else offsets_at(wanted.end)
 
 
-def _before_last_records(
-    consumer: RangeConsumer, count: int, firsts: Offsets, ends: Offsets, gaps: GapsByPartition
-) -> Offsets:
+def _before_last_records(consumer: RangeConsumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
     """Returns the offsets of the last `count` records. Not every offset has a record, so this reads back in steps."""
     starts = {name: max(firsts[name], end) for name, end in ends.items()}
     missing = dict.fromkeys(ends, count)
     length = count
     while parts := {name: start for name, start in starts.items() if missing[name] and start > firsts[name]}:
-        for name, end in parts.items():
-            starts[name] = max(firsts[name], offset_before(end, length, gaps.get(name, ())))
+        starts |= {name: max(firsts[name], end - length) for name, end in parts.items()}
         for name, last in _last_offsets(consumer, starts, parts, missing).items():
             missing[name] -= len(last)
             if not missing[name]:

@@ -18,7 +18,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ...proto.offset_gaps import offsets_between
 from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from .offset_reset import OffsetReset
 from .offsets import offsets_by_time
@@ -38,12 +37,11 @@ class Trim(NamedTuple):
     new_start_offset: int
     end_offset: int
     topic_id: UUID
-    offset_count: int
-    """How many offsets go, without the gaps of restores. With transactions or compaction, there are fewer records."""
 
     @property
-    def moves_start(self) -> bool:
-        return self.new_start_offset > self.old_start_offset
+    def offset_count(self) -> int:
+        """How many offsets go. With transactions or compaction, there are fewer records."""
+        return self.new_start_offset - self.old_start_offset
 
 
 def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) -> list[Trim]:
@@ -73,8 +71,7 @@ def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) 
                 f"{name} ends at offset {end}, so nothing was deleted; choose partitions with --partition, or use "
                 "--offset end"
             )
-        count = offsets_between(start, new_start, info.partitions[name.partition].gaps)
-        plan.append(Trim(name.topic, name.partition, start, new_start, end, info.topic_id, count))
+        plan.append(Trim(name.topic, name.partition, start, new_start, end, info.topic_id))
     return plan
 
 
@@ -112,5 +109,5 @@ def trim(admin: Admin, plan: Sequence[Trim]) -> None:
         if topic.topic_id != topic_ids.get(topic.name, topic.topic_id):
             raise UnknownTopicIdError(f"topic {topic.name} was created again in the meantime, so nothing was deleted")
     admin.delete_records(
-        {TopicPartition(step.topic, step.partition): step.new_start_offset for step in plan if step.moves_start}
+        {TopicPartition(step.topic, step.partition): step.new_start_offset for step in plan if step.offset_count}
     )

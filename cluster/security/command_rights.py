@@ -13,7 +13,7 @@ from ...proto.command_pb2 import Command
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES
 from ..delay_topics import target_name
 from ..image import MetadataImage
 from ..topic_names import is_internal_topic
@@ -86,7 +86,7 @@ def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Righ
             yield _Right(Operation.CREATE, topic, created.name)
             if created.configs.get(BINDING):
                 yield _Right(Operation.WRITE, topic, target_name(created.name))
-            if created.configs.get(OFFSET_GAPS):
+            if created.configs.get(RESTORES):
                 yield _Right(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
             if is_internal_topic(created.name) and created.name not in image.topics:
                 # Its settings decide whether the offsets and transactions of all users last.

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from ...proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET, AlterableConfig, AlterConfigsResource, Command
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES
 from ..delay_topics import target_name
 from ..dynamic_keys import is_of_security
 from ..group_settings import AUTHOR_KEYS, DEAD_LETTER_TOPIC, QUEUE_TOPICS, queue_topics
@@ -71,10 +71,10 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
         if any(config.name == BINDING and config.value for config in resource.configs):
             refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
             yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
-        # Restores and the epochs of all groups rely on the gaps. Some tools send back all settings unchanged.
-        gaps = image.topic_overrides(resource.resource_name).get(OFFSET_GAPS, "")
-        if any(config.name == OFFSET_GAPS and config.value not in ("", gaps) for config in resource.configs):
-            yield FurtherRight(*on_cluster, f"To set {OFFSET_GAPS}, you need Alter on the cluster")
+        # Schema ids and the epochs of all groups follow this note. Some tools send back all settings unchanged.
+        restores = image.topic_overrides(resource.resource_name).get(RESTORES, "")
+        if any(config.name == RESTORES and config.value not in ("", restores) for config in resource.configs):
+            yield FurtherRight(*on_cluster, f"To set {RESTORES}, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
             if names_author(resource, config):

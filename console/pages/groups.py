@@ -90,8 +90,7 @@ async def group_page(request: Request) -> Response:
     led = [partition for partition in committed if partition not in without_leader]
     offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
     topics = await admin.describe_topics()
-    metadata = [partition for topic in topics for partition in topic.partitions]
-    lags = partition_lags(committed, offsets, metadata=metadata)
+    lags = partition_lags(committed, offsets)
     new = {} if reset is None else new_offsets(reset, only, lags, offsets)
     if reset is not None and not new:
         error = f"There is no {only or 'partition'} with an offset of this group and a leader."

@@ -64,12 +64,9 @@ def _state(request: Request, topic: TopicInfo) -> str:
     return topic_state(topic, () if view is None else view.full_brokers, _reported(request))
 
 
-def _lags(topic: TopicInfo, groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, int | None]]:
+def _lags(groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, int | None]]:
     """Returns each group with its lag in one topic, or None if the end of a partition is unknown."""
-    lags = {
-        name: [partition.lag for partition in partition_lags(groups[name], offsets.of, metadata=topic.partitions)]
-        for name in sorted(groups)
-    }
+    lags = {name: [partition.lag for partition in partition_lags(groups[name], offsets.of)] for name in sorted(groups)}
     return [(name, None if None in group_lags else sum(filter(None, group_lags))) for name, group_lags in lags.items()]
 
 
@@ -110,7 +107,7 @@ async def topic_page(request: Request) -> Response:
         copy_lag=_copy_lag(readers.by_topic.get(name, {})),
         start_of=partial(offsets.at, name, time=EARLIEST),
         end_of=partial(offsets.at, name, time=LATEST),
-        groups=rows_of(request, _lags(topic, readers.by_topic.get(name, {}), offsets), "groups"),
+        groups=rows_of(request, _lags(readers.by_topic.get(name, {}), offsets), "groups"),
         subjects=subjects,
         has_all_groups=readers.is_complete,
         settings=None if settings is None else topic_settings(settings[resource]),

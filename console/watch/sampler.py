@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -13,7 +13,7 @@ from ...client.operations.lag import partition_lags
 from ...client.operations.offset_reset import SHARE
 from ...client.operations.offsets import offsets_by_time_within
 from ...client.operations.queues import backlog_of
-from ...client.structs import LATEST, OffsetAndMetadata, TopicInfo
+from ...client.structs import LATEST, OffsetAndMetadata
 from ...proto.errors import GroupAuthorizationFailedError, KafkaError
 from ...proto.identifiers import TopicPartition
 from .history import GROUPS_MAX, INTERVAL_MS, History, Lag, Sample, to_keep
@@ -44,12 +44,12 @@ class Sampler:
                     admin = self._admin()
                     await admin.check_connection()
                     topics = {topic.name: topic for topic in await admin.describe_topics()}
-                    traffic, lags = await asyncio.gather(admin.describe_traffic(), self._lags(admin, topics.values()))
+                    traffic, lags = await asyncio.gather(admin.describe_traffic(), self._lags(admin))
                     sample = Sample(sample.time_ms, topics, traffic, lags)
             self.history.add(sample)
             await asyncio.sleep(max(1.0, began_s + INTERVAL_MS / 1000 - time.monotonic()))
 
-    async def _lags(self, admin: AsyncAdmin, topics: Iterable[TopicInfo]) -> dict[str, Lag]:
+    async def _lags(self, admin: AsyncAdmin) -> dict[str, Lag]:
         self._refused_s = {name: at for name, at in self._refused_s.items() if time.monotonic() - at < _REFUSAL_S}
         with suppress(KafkaError, TimeoutError):  # while a coordinator is missing, the groups stay the same
             async with asyncio.timeout(_STEP_MS_MAX / 1000):
@@ -79,9 +79,8 @@ class Sampler:
                     tasks.create_task(ask_some())
         with suppress(KafkaError):
             ends = await offsets_by_time_within(admin, set().union(*committed.values()), [LATEST], _STEP_MS_MAX)
-            with_gaps = [partition for topic in topics for partition in topic.partitions if partition.gaps]
             for name, offsets in committed.items():
-                group_lags = [partition.lag for partition in partition_lags(offsets, ends, metadata=with_gaps)]
+                group_lags = [partition.lag for partition in partition_lags(offsets, ends)]
                 if group_lags and None not in group_lags:
                     lags[name] = Lag(sum(filter(None, group_lags)))
         return lags

@@ -1,14 +1,16 @@
 """Changes the settings of topics, brokers and groups, and the cluster-wide defaults (KIP-339).
 
-Either all changes of a resource are made, or none. Two keys also change partitions. If min.insync.replicas changes, the
-eligible leader replicas of partitions that have a leader lose their meaning (KIP-966), and are cleared before the new
-value becomes visible. If unclean.leader.election.enable becomes true, partitions without a leader get one afterwards.
+Either all changes of a resource are made, or none. Three keys also change partitions. If min.insync.replicas changes,
+the eligible leader replicas of partitions that have a leader lose their meaning (KIP-966), and are cleared before the
+new value becomes visible. If unclean.leader.election.enable becomes true, partitions without a leader get one
+afterwards. A new entry in klamm.restores raises the leader epochs (rule 51).
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from ...cluster.config_key import ConfigKey
@@ -47,9 +49,9 @@ from ...proto.command_pb2 import CommandResponse
 from ...proto.copies import COPY_OF, TOPIC_IDS, copy_setting_error
 from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import BrokerId
+from ...proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch
 from ...proto.metadata_pb2 import MetadataRecord
-from ...proto.offset_gaps import OFFSET_GAPS
+from ...proto.restores import RESTORES, id_floor, last_restore_ms
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .remote_logs import untiered_records
@@ -107,8 +109,11 @@ def decide_incremental_alter_configs(
 
 def with_partition_records(image: MetadataImage, records: list[MetadataRecord]) -> tuple[MetadataRecord, ...]:
     """Returns records that change settings, between the changes of partitions that they cause."""
+    raised = list(_raised_epochs(image, records))
+    if raised:
+        image = image.replay(raised, image.end_offset)
     before, after = _partition_records(image, image.replay(records, image.end_offset))
-    return (*before, *records, *after)
+    return (*raised, *before, *records, *after)
 
 
 class KeyCheck:
@@ -158,8 +163,8 @@ def _changes(
             return value
         wanted[config.name] = value
     if resource.replace:
-        # No copy is promoted by accident, and no topic forgets its sources or its gaps.
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS, OFFSET_GAPS})
+        # No copy is promoted by accident, and no topic forgets its sources or its restores.
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF, TOPIC_IDS, RESTORES})
     for name, author_key in AUTHOR_KEYS.items():
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:
@@ -291,6 +296,22 @@ def _combined(current: str, value: str, operation: int) -> str:
         else:
             left.append(word)
     return ",".join(left)
+
+
+def _raised_epochs(image: MetadataImage, records: list[MetadataRecord]) -> Iterator[MetadataRecord]:
+    """Yields the partitions of the topics that these settings note as restored, with epochs above the lost ones.
+
+    A consumer that asks where its last epoch has ended then learns that the log was cut (KIP-320).
+    """
+    for record in records:
+        config = record.config
+        if config.resource_type != CONFIG_RESOURCE_TOPIC or config.name != RESTORES or not config.value:
+            continue
+        floor = id_floor(last_restore_ms(config.value))
+        for partition in image.topics[config.resource_name].partitions:
+            leader_epoch = LeaderEpoch(max(partition.leader_epoch, floor) + 1)
+            partition_epoch = PartitionEpoch(partition.partition_epoch + 1)
+            yield replace(partition, leader_epoch=leader_epoch, partition_epoch=partition_epoch).to_record()
 
 
 def _partition_records(image: MetadataImage, after: MetadataImage) -> tuple[list[MetadataRecord], list[MetadataRecord]]:

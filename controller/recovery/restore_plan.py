@@ -24,11 +24,11 @@ from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, ProducerId
 from ...proto.metadata_pb2 import MetadataPosition, MetadataRecord
-from ...proto.offset_gaps import OFFSET_GAPS, id_floor_at, offset_after_gap, with_gap
 from ...proto.recovery_pb2 import BrokerSurvey, Survey
+from ...proto.restores import RESTORES, Restore, id_floor, with_restore
 from ...proto.rounds_pb2 import RestorePlan
 from ..decisions.placement import ReplicaPlacer
-from .plan import OFFSET_MARGIN, RecoveryPlan, plan_recovery
+from .plan import EPOCH_MARGIN, OFFSET_MARGIN, RecoveryPlan, plan_recovery
 
 
 def plan_restore(
@@ -43,7 +43,7 @@ def plan_restore(
     """
     cluster_id = plan.cluster_id
     racks = plan.racks
-    old = old.replay(list(_gap_records(old, plan)), old.end_offset)
+    old = old.replay(list(_restore_notes(old, plan)), old.end_offset)
     brokers = {
         BrokerId(broker_id): BrokerRegistration(
             BrokerId(broker_id), b"", BrokerEpoch(0), {}, racks[broker_id], False, False, b""
@@ -64,8 +64,9 @@ def plan_restore(
         secret=b"",  # every machine must plan the same, so the first active controller draws the new one
         # The same round may be restored twice, and the first copy's producers may reach the second.
         next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
-        # Clients ignore a leader whose epoch is lower than one that they have seen in that first copy.
-        first_leader_epoch=LeaderEpoch(max(old.first_leader_epoch, id_floor_at(plan.restored_ms))),
+        # Clients ignore a leader whose epoch is lower than one that they have seen in that first copy. The recovery
+        # adds its margin again, so that all kinds of restore follow the same clock.
+        first_leader_epoch=LeaderEpoch(max(old.first_leader_epoch, id_floor(plan.restored_ms) - EPOCH_MARGIN)),
         topics={name: _placed(topic, placer, kept_ids) for name, topic in old.topics.items()},
         # The settings of single brokers, such as the paths of their certificates, were meant for other machines.
         configs={
@@ -108,22 +109,22 @@ def log_dir_id(cluster_id: str, broker_id: int, index: int = 0) -> UUID:
     return uuid5(NAMESPACE_OID, f"{cluster_id}/{broker_id}/{index}")
 
 
-def _gap_records(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataRecord]:
-    """Yields the settings that give topics their gaps (rule 51).
+def _restore_notes(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataRecord]:
+    """Yields the settings that note where the restored topics end (rule 51).
 
     No client keeps offsets of internal topics, inboxes or ladders. A copy gets its lost records again from its source.
     """
-    ends = {(entry.topic_id, entry.partition): entry.end_offset for entry in plan.round.partitions}
+    round_ends = {(entry.topic_id, entry.partition): entry.end_offset for entry in plan.round.partitions}
     for name, topic in sorted(old.topics.items()):
         settings = old.topic_overrides(name)
         if is_internal_topic(name) or settings.get(BINDING) or settings.get(COPY_OF):
             continue
-        starts = []
+        ends = []
         for partition in topic.partitions:
             objects_end = old.remote_log(partition.topic_id_partition).end_offset
-            starts.append(max(ends.get((topic.topic_id.bytes, partition.partition), 0), objects_end))
-        gaps = with_gap(settings.get(OFFSET_GAPS, ""), starts, offset_after_gap(max(starts), plan.restored_ms))
-        yield config_record(CONFIG_RESOURCE_TOPIC, name, OFFSET_GAPS, gaps)
+            ends.append(max(round_ends.get((topic.topic_id.bytes, partition.partition), 0), objects_end))
+        setting = with_restore(settings.get(RESTORES, ""), Restore(plan.restored_ms, tuple(ends)))
+        yield config_record(CONFIG_RESOURCE_TOPIC, name, RESTORES, setting)
 
 
 def _placed(topic: TopicImage, placer: ReplicaPlacer, kept_ids: Collection[int]) -> TopicImage:

@@ -40,7 +40,6 @@ HEADER_SIZE: Final = 61
 LENGTH_OVERHEAD: Final = 12
 """The batch length does not count this many bytes at the start."""
 OFFSET_DELTA_MAX: Final = 2**31 - 2  # so that the number of offsets in a batch fits into 31 bits
-_SEGMENT_OFFSETS: Final = 2**31  # the most that one segment of a log can span
 MAGIC_V2: Final = 2
 _CRC_OFFSET: Final = 17
 _CRC_START: Final = 21
@@ -241,20 +240,6 @@ def filler(first_offset: int, end_offset: int, leader_epoch: int) -> bytes:
     delta = end_offset - first_offset - 1
     header = RecordBatchHeader(first_offset, 0, leader_epoch, MAGIC_V2, 0, 0, delta, -1, -1, -1, -1, -1, 0)
     return signed_batch(header, b"")
-
-
-def gap_batches(start: int, end: int, leader_epoch: int) -> bytes:
-    """Returns the empty batches that take a log across a gap from `start` to `end` (`proto/offset_gaps.py`).
-
-    The first is just far enough away to begin a segment at `start`. Without that segment, retention would delete the
-    gap with the old records, perhaps at once, and a consumer whose position is in it would reset its offset.
-
-    The last two span a whole segment, so that new records begin another one. If their file were the first after the
-    gap, its loss would only look like a longer gap.
-    """
-    first_end = min(start + _SEGMENT_OFFSETS, end)
-    batch_ends = sorted({first_end, max(first_end, end - _SEGMENT_OFFSETS + 1), end})
-    return b"".join(filler(batch_end - 1, batch_end, leader_epoch) for batch_end in batch_ends)
 
 
 def signed_batch(header: RecordBatchHeader, records: bytes) -> bytes:

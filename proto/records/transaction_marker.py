@@ -15,8 +15,17 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from ..errors import CorruptRecordError
-from ..identifiers import LeaderEpoch, ProducerEpoch, ProducerId
-from .batch import CONTROL_FLAG, HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2, TRANSACTIONAL_FLAG, Buffer, RecordBatchHeader
+from ..identifiers import NONE_ID, LeaderEpoch, ProducerEpoch, ProducerId
+from .batch import (
+    CONTROL_FLAG,
+    HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    MAGIC_V2,
+    TRANSACTIONAL_FLAG,
+    Buffer,
+    RecordBatchHeader,
+    set_offset_and_epoch,
+)
 from .scan import read_varint
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
@@ -73,6 +82,18 @@ def encode_marker(marker: TransactionMarker, wall_ms: int) -> bytearray:
     batch = bytearray(header + record)
     _CRC.pack_into(batch, _CRC_OFFSET, crc32c(memoryview(batch)[_SIGNED_FROM:]))
     return batch
+
+
+def closing_marker(offset: int, leader_epoch: int) -> bytes:
+    """Returns a marker without a producer or a time, for the last offset of a restored log if that has no record.
+
+    An empty batch would not do. The position of librdkafka does not pass one, so a stream processor would wait forever
+    to reach the end of its changelog.
+    """
+    marker = TransactionMarker(ProducerId(NONE_ID), ProducerEpoch(NONE_ID), LeaderEpoch(0), commits=True)
+    batch = encode_marker(marker, wall_ms=-1)
+    set_offset_and_epoch(batch, offset, leader_epoch)
+    return bytes(batch)
 
 
 def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker | None:

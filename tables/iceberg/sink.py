@@ -23,14 +23,14 @@ from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
 from ...proto.copies import earlier_topic_ids
 from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
-from ...proto.offset_gaps import OFFSET_GAPS
 from ...proto.refusals import REFUSED_RESOURCE
+from ...proto.restores import RESTORES
 from ...schemas.registry_client import RegistryError
 from ...schemas.schema import InvalidSchemaError
 from ...transport.backoff import Backoff
 from ..connection import Connection, ConnectionArguments
 from ..selection import checked_names
-from ..source import gaps_in, length_of
+from ..source import length_of
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
 from .metrics import Progress
@@ -204,10 +204,10 @@ class Sink(ConsumerRebalanceListener):
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             starts = self._source.beginning_offsets(names)
             offsets = {name.partition: offset for name, offset in starts.items()}
-            self._table.commit(None, {}, offsets, restore_properties(self._gap_setting()))
+            self._table.commit(None, {}, offsets, restore_properties(self._restores_setting()))
 
-    def _gap_setting(self) -> str:
-        return self._source.topic_settings(self._topic).get(OFFSET_GAPS, "")
+    def _restores_setting(self) -> str:
+        return self._source.topic_settings(self._topic).get(RESTORES, "")
 
     def _open_tables(self) -> None:
         settings = TableSettings(
@@ -297,7 +297,7 @@ class Sink(ConsumerRebalanceListener):
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
         names = sorted(self._source.assignment())
         stored = self._table.offsets()
-        follow_restores(self._table, stored, self._gap_setting(), names)
+        follow_restores(self._table, stored, self._restores_setting(), names)
         starts = self._source.beginning_offsets(names)
         ends = self._source.end_offsets(names)
         begun = {}
@@ -426,7 +426,7 @@ class Sink(ConsumerRebalanceListener):
         """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
         offsets = {name: stored.get(name.partition, 0) for name in self._source.assignment()}
         unread = {name: (offsets[name], end) for name, end in self._source.end_offsets(offsets).items()}
-        self._progress.lag = length_of(unread, gaps_in(self._source, self._topic, unread))
+        self._progress.lag = length_of(unread)
         try:
             self._source.commit(offsets)
         except KafkaError as error:

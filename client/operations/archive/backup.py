@@ -26,7 +26,6 @@ from ....proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ....proto.identifiers import TopicPartition
-from ....proto.offset_gaps import offsets_between
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...queue_settings import TAKES_DEAD_LETTERS
@@ -514,13 +513,12 @@ async def _copy(
     for partition in partitions:
         archived = archive.partition_of(known, partition.partition)
         has_until = archived.end_offset()
-        unused = topic.partitions[partition.partition].gaps
         begin = starts[partition] if has_until is None else max(has_until, starts[partition])
         read_until = next(iter(known.end_offsets[partition.partition :]), 0)  # 0: the partition is newer
         if has_until is not None or known.end_offsets:
-            copied.missed += offsets_between(max(has_until or 0, read_until), starts[partition], unused)
+            copied.missed += max(0, starts[partition] - max(has_until or 0, read_until))
         if has_until is not None:
-            gaps[partition] = offsets_between(has_until, ends[partition], unused)
+            gaps[partition] = ends[partition] - has_until
         if begin < ends[partition]:
             files[partition] = archived
             begins[partition] = begin

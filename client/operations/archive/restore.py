@@ -10,11 +10,9 @@ from typing import Any, Final
 from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
-from ....proto.offset_gaps import past_last_gap
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
-from ..partitions import GapsByPartition
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
 from .restore_target import examine_target
@@ -42,7 +40,7 @@ async def restore(
 
     Records keep their partition, offset, key, value, headers and time. A topic is read-only until it has them all, and
     if a restore is interrupted, the next one resumes at its end. Damaged parts of the backup are skipped, and
-    `Restored.left_out` names them. New records begin after a gap (`proto/offset_gaps.py`).
+    `Restored.left_out` names them. New records continue at `Restored.ends` (see `proto/restores.py`).
 
     Topics that the cluster still has stay as they are, and so do the offsets that groups have committed there. One
     that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
@@ -110,14 +108,14 @@ async def restore(
             if topic.name in missing:
                 own = {**topic.settings, **(_NO_RETENTION if keep_records else {})}
                 count = await parts[topic.name].run(own, factor)
+                restored.ends[topic.name] = saved_topics[topic.name].ends
             if await parts[topic.name].loses_records():
                 restored.expired.append(topic.name)
             restored.topics += 1
             restored.records += count
             on_progress(f"{topic.name}: {count} records")
         logs = {partition: log for saved in saved_topics.values() for partition, log in saved.offsets.items()}
-        gaps = {partition: own for part in parts.values() for partition, own in part.gaps.items()}
-        await _restore_groups(admin, manifest, logs, gaps, missing, restored)
+        await _restore_groups(admin, manifest, logs, missing, restored)
         if not topics:
             await restore_settings(admin, manifest, restored)
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
@@ -250,19 +248,17 @@ async def _restore_groups(
     admin: AsyncAdmin,
     manifest: Manifest,
     logs: Mapping[TopicPartition, range],
-    gaps: GapsByPartition,
     missing: Collection[str],
     restored: Restored,
 ) -> None:
     """Restores committed offsets. Only those in `missing` topics replace the ones that a group already has.
 
-    One outside of the restored log is moved to its start or end, or the group would reset its offset. One at the end
-    is moved past the gap, so that the group shows no lag.
+    One outside of the restored log is moved to its start or end, or the group would reset its offset.
     """
     for group_id, rows in manifest.groups.items():
         saved = {TopicPartition(topic, partition): offset for topic, partition, offset in rows}
         offsets = {
-            partition: past_last_gap(min(max(at, logs[partition].start), logs[partition].stop), gaps[partition])
+            partition: min(max(at, logs[partition].start), logs[partition].stop)
             for partition, at in saved.items()
             if partition in logs
         }

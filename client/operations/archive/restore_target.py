@@ -15,14 +15,12 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final
 
-from ....proto.copies import COPY_OF
+from ....proto.copies import COPY_OF, earlier_topic_ids
 from ....proto.errors import KafkaConfigurationError, KafkaError
 from ....proto.identifiers import TopicPartition
-from ....proto.offset_gaps import offset_before, offsets_between
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...structs import LATEST, SCHEMAS_TOPIC, TopicInfo
-from ..partitions import GapsByPartition, name_of
 from .backup import Copied, read_range
 from .comparison import content_of
 from .saved_topic import SavedTopic
@@ -61,11 +59,6 @@ def refusal(saved: SavedTopic, why: str) -> KafkaConfigurationError:
     return KafkaConfigurationError(f"the topic {saved.name} exists {why}; delete it first, or leave it out")
 
 
-def gaps_in(topic: TopicInfo) -> GapsByPartition:
-    """Returns the offsets that earlier restores have left unused."""
-    return {name_of(partition): partition.gaps for partition in topic.partitions}
-
-
 async def offsets_at(
     admin: AsyncAdmin, partitions: Iterable[TopicPartition], timestamp: int
 ) -> dict[TopicPartition, int]:
@@ -91,7 +84,6 @@ class _Comparison:
         self._admin = admin
         self._consumer = consumer
         self._saved_ends = {partition: offsets.stop for partition, offsets in saved.offsets.items()}
-        self._gaps = gaps_in(target)
         self._is_same_topic = str(target.topic_id) == saved.topic_id
 
     async def decide(self) -> TargetState:
@@ -102,13 +94,14 @@ class _Comparison:
         if any(self._target_ends.values()):
             await self._check_complete()
             return TargetState.COMPLETE
-        # A topic that was created again needs a gap, even if the backup has no records.
-        if self._is_same_topic and not any(self._saved_ends.values()):
+        # A topic that was created again needs the note of a restore, even if the backup has no records.
+        was_restored = self._saved.topic_id in earlier_topic_ids(str(self._target.topic_id), settings)
+        if (self._is_same_topic or was_restored) and not any(self._saved_ends.values()):
             return TargetState.COMPLETE
         return TargetState.EMPTY
 
     async def _check_resumable(self, source_name: str) -> None:
-        if source_name != self._saved.source_name or self._is_cut_off() or await self._has_other_records():
+        if source_name != self._saved.source_name or await self._has_other_records():
             raise refusal(self._saved, f"as a copy of something else ({source_name})")
 
     async def _check_complete(self) -> None:
@@ -118,7 +111,7 @@ class _Comparison:
             return  # the backup has no schemas, so those of the cluster cannot conflict with it
         elif await self._has_other_records():
             raise refusal(self._saved, "and has other records")
-        if self._is_cut_off() or self._is_shorter():
+        if self._is_shorter():
             why = "and lacks the newest records of the backup, which cannot be added at their offsets"
             raise refusal(self._saved, why)
 
@@ -136,18 +129,7 @@ class _Comparison:
         return any(self._target_ends[partition] < saved_end for partition, saved_end in self._saved_ends.items())
 
     def _is_longer(self) -> bool:
-        return any(
-            offsets_between(saved_end, self._target_ends[partition], self._gaps[partition])
-            for partition, saved_end in self._saved_ends.items()
-        )
-
-    def _is_cut_off(self) -> bool:
-        """Returns True if the restore of an older backup has left its gap where this backup has records."""
-        return any(
-            gap.start < saved_end < gap.stop
-            for partition, saved_end in self._saved_ends.items()
-            for gap in self._gaps[partition]
-        )
+        return any(self._target_ends[partition] > saved_end for partition, saved_end in self._saved_ends.items())
 
     async def _has_other_records(self) -> bool:
         return self._is_longer() or await self._count_matching_records() is None
@@ -170,7 +152,7 @@ class _Comparison:
 
     async def _count_matching_in(self, partition: TopicPartition, report: Copied) -> int | None:
         end = min(self._target_ends[partition], self._saved_ends[partition])
-        start = 0 if self._saved.has_schemas else max(0, offset_before(end, _COMPARED_OFFSETS, self._gaps[partition]))
+        start = 0 if self._saved.has_schemas else max(0, end - _COMPARED_OFFSETS)
         damaged_ranges = [
             range(damage.first_offset, damage.end_offset or end)
             for damage in self._saved.damage

@@ -11,6 +11,7 @@ class Restored:
 
     topics: int = 0
     records: int = 0
+    ends: dict[str, tuple[int, ...]] = field(default_factory=dict)  # of the partitions of each topic that it has filled
     groups: int = 0
     acls: int = 0
     acls_left_out: int = 0  # because the cluster has no authorizer

@@ -28,6 +28,7 @@ class SavedTopic:
         self.files: Final = {partition: archive.partition_of(topic, partition.partition) for partition in partitions}
         self.offsets: Final = {partition: archive.offsets(topic, partition.partition) for partition in partitions}
         """The start and the end of each partition."""
+        self.ends: Final = tuple(offsets.stop for offsets in self.offsets.values())
         self.damage: Final = archive.damage(topic)
 
     @property

@@ -19,16 +19,14 @@ from ....proto.copies import COPY_OF, TOPIC_IDS, topic_ids_of_copy
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError, PolicyViolationError
 from ....proto.identifiers import TopicId, TopicPartition
-from ....proto.offset_gaps import OFFSET_GAPS
-from ....proto.records.batch import filler
+from ....proto.records.transaction_marker import closing_marker
+from ....proto.restores import RESTORES, Restore, with_restore
 from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
 from ...producer import AsyncProducer
 from ...structs import EARLIEST, ConfigResource, NewTopic, TopicInfo
-from ..offset_gaps import leave_gap
-from ..partitions import GapsByPartition
 from .archive import LIFETIME_SETTINGS, ArchivedPartition
-from .restore_target import TargetState, gaps_in, offsets_at, refusal
+from .restore_target import TargetState, offsets_at, refusal
 from .saved_topic import SavedTopic
 from .settings import read_topic_settings
 
@@ -46,8 +44,6 @@ class TopicRestore:
         self._target = target
         self._state = state
         self._admin = admin
-        self.gaps: GapsByPartition = {} if target is None else gaps_in(target)
-        """The offsets that restores have left unused in the cluster's topic. `run` adds its own gap."""
 
     @property
     def is_needed(self) -> bool:
@@ -59,20 +55,18 @@ class TopicRestore:
 
         :raises KafkaConfigurationError: a producer has written to the topic since it was found empty
         """
-        settings = _without(settings, TOPIC_IDS)
+        settings = {name: value for name, value in settings.items() if name not in (TOPIC_IDS, RESTORES)}
         target = await self._make_copy(settings, replication_factor)
         await self._wait_until_read_only(target)
         if self._state is not TargetState.MISSING:
-            await self._replace_settings(target, settings)
+            await self._replace_settings(settings)
 
         batch_bytes_max = await self._batch_bytes_max()
         count = 0
         for partition in self._saved.offsets:
             count += await self._fill(partition, target.topic_id, batch_bytes_max)
 
-        self.gaps = await leave_gap(self._admin, target)
-        await self._store_topic_ids(target)
-        await self._open_for_producers()
+        await self._finish(target)
         return count
 
     async def loses_records(self) -> bool:
@@ -129,13 +123,11 @@ class TopicRestore:
                 raise refusal(self._saved, "and has just got records from a producer")
         except (KafkaConfigurationError, ClusterAuthorizationFailedError):
             if self._state is not TargetState.INTERRUPTED:
-                await self._open_for_producers()  # nothing was restored, so they must not stay locked out
+                await self._alter({COPY_OF: None})  # nothing was restored, so producers must not stay locked out
             raise
 
-    async def _replace_settings(self, target: TopicInfo, settings: dict[str, str]) -> None:
+    async def _replace_settings(self, settings: dict[str, str]) -> None:
         """Applies the settings to a topic that already existed, and removes its own retention, which may be shorter."""
-        if any(partition.gaps for partition in target.partitions):
-            settings = _without(settings, OFFSET_GAPS)  # an interrupted restore may have added a gap, which must stay
         await self._alter(dict.fromkeys(LIFETIME_SETTINGS) | settings)
 
     async def _batch_bytes_max(self) -> int:
@@ -167,8 +159,8 @@ class TopicRestore:
             if end != records[-1].offset + 1:
                 return end, count
         if end < offsets.stop:
-            # The last offsets have no records. Without an empty batch there, consumers would never reach the end.
-            last_batch = filler(offsets.stop - 1, offsets.stop, 0) if offsets else b""
+            # The last offsets have no records. Without a batch there, consumers would never reach the end.
+            last_batch = closing_marker(offsets.stop - 1, leader_epoch=0) if offsets else b""
             end = await self._admin.append_copy(partition, topic_id, end, last_batch, start_offset=offsets.start)
         return end, count
 
@@ -180,17 +172,12 @@ class TopicRestore:
             await asyncio.sleep(_LEADER_POLL_SECONDS)
         raise KafkaError(f"the leader of {partition} does not know that it is being restored; run this again")
 
-    async def _store_topic_ids(self, target: TopicInfo) -> None:
-        """Notes that the topic continues the offsets of the saved one, so that a sink can continue its table."""
+    async def _finish(self, target: TopicInfo) -> None:
+        """Notes whose offsets the topic continues and up to where, and opens it for producers, all in one step."""
+        restore = Restore(time.time_ns() // 1_000_000, self._saved.ends)
+        restores = with_restore(self._saved.settings.get(RESTORES, ""), restore)
         topic_ids = topic_ids_of_copy(str(target.topic_id), self._saved.topic_id, self._saved.settings)
-        await self._alter({TOPIC_IDS: topic_ids})
-
-    async def _open_for_producers(self) -> None:
-        await self._alter({COPY_OF: None})
+        await self._alter({TOPIC_IDS: topic_ids, RESTORES: restores, COPY_OF: None})
 
     async def _alter(self, settings: Mapping[str, str | None]) -> None:
         await self._admin.alter_configs([ConfigResource("TOPIC", self._saved.name, settings)])
-
-
-def _without(settings: dict[str, str], name: str) -> dict[str, str]:
-    return {key: value for key, value in settings.items() if key != name}

@@ -50,7 +50,7 @@ from klamm.proto.errors import (
     ClusterAuthorizationFailedError,
     SaslAuthenticationFailedError,
 )
-from klamm.proto.offset_gaps import OFFSET_GAPS
+from klamm.proto.restores import RESTORES
 
 RULE = AccessControlEntry(
     ResourceType.TOPIC, PatternType.LITERAL, "orders", "User:ann", "*", Operation.READ, Permission.ALLOW
@@ -243,7 +243,7 @@ def test_limits_of_a_topic_do_not_keep_its_records_from_coming_back(source: str,
         resource = ConfigResource(ConfigResourceType.TOPIC, "strict")
         entries = admin.describe_configs([resource])[resource]
         assert {entry.name: entry.value for entry in entries if entry.source == "TOPIC"} == limits | {
-            OFFSET_GAPS: ANY,
+            RESTORES: ANY,
             TOPIC_IDS: ANY,
         }
         with Consumer(bootstrap_servers=source) as consumer:
@@ -468,7 +468,7 @@ def test_a_topic_that_has_come_back_empty_gets_all_records(source: str, tmp_path
         admin.create_topics([NewTopic("large", 1, 1, topic_configs={"retention.bytes": "1"})])
         assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
         assert [gap.start for gap in admin.describe_topics(["large"])[0].partitions[0].gaps] == [3]
-        assert own_settings(admin, "large") == limits | {OFFSET_GAPS: ANY, TOPIC_IDS: ANY}
+        assert own_settings(admin, "large") == limits | {RESTORES: ANY, TOPIC_IDS: ANY}
         admin.delete_topics(["large"])
 
 

@@ -23,7 +23,7 @@ from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.proto.copies import TOPIC_IDS
-from klamm.proto.offset_gaps import OFFSET_GAPS
+from klamm.proto.restores import RESTORES
 
 EVERYWHERE = ConfigResource(ConfigResourceType.BROKER, "")
 
@@ -141,7 +141,7 @@ def test_a_topic_keeps_its_cleanup_policy_in_a_cluster_with_another_default(
         asyncio.run(restore(tmp_path, bootstrap_servers=target.bootstrap_servers))
         with Admin(bootstrap_servers=target.bootstrap_servers) as other:
             own = {each.name: each.value for each in other.describe_configs([topic])[topic] if each.source == "TOPIC"}
-    assert own == {"cleanup.policy": "delete", "retention.ms": "604800000", OFFSET_GAPS: ANY, TOPIC_IDS: ANY}
+    assert own == {"cleanup.policy": "delete", "retention.ms": "604800000", RESTORES: ANY, TOPIC_IDS: ANY}
 
 
 def test_records_that_came_and_went_between_two_backups_are_counted_once(

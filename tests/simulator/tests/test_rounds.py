@@ -28,7 +28,7 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.deploy.node.restore import _describe
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.offset_gaps import OFFSET_GAPS
+from klamm.proto.restores import RESTORES
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.cluster import ClusterWorld, simulate
 from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, rounds_of, start
@@ -127,7 +127,7 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
         new = rounds_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
         assert (new.image.scram_credentials, new.image.quotas) == (old.image.scram_credentials, old.image.quotas)
-        assert new.image.topic_overrides("t") == {"retention.ms": "123456789", OFFSET_GAPS: ANY}
+        assert new.image.topic_overrides("t") == {"retention.ms": "123456789", RESTORES: ANY}
         assert new.image.secret not in (b"", old.image.secret)
 
     run(scenario)

@@ -165,5 +165,5 @@ def test_a_lag_needs_all_partitions_and_the_right_to_see_the_group() -> None:
     admin.list_offsets.return_value = {first: OffsetAndTimestamp(10, 0, 0)}
     sampler = Sampler(lambda: admin)
     for _ in range(3):
-        assert asyncio.run(sampler._lags(admin, [])) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
+        assert asyncio.run(sampler._lags(admin)) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
     assert asked.count("secret") == 1

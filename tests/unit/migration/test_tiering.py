@@ -14,7 +14,6 @@ from klamm.migration.source import Bounds, Fetched
 from klamm.migration.tiering import bytes_on_disk, tiering_changes
 from klamm.proto.errors import OffsetNotAvailableError
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.offset_gaps import with_gap
 
 Settings = dict[str, str]
 ON = {"remote.storage.enable": "true"}
@@ -52,10 +51,9 @@ def test_the_history_counts_unless_a_local_retention_drops_it(theirs: Settings, 
     assert bytes_on_disk(copy, TopicConfig.resolve(theirs), disk_bytes=1_000, history_bytes=90_000) == expected
 
 
-def test_samples_from_all_partitions_give_the_size_of_the_history_without_its_gaps() -> None:
+def test_samples_from_all_partitions_give_the_size_of_the_history() -> None:
     small, empty, large = (TopicPartition("events", number) for number in range(3))
-    offsets = {small: range(100, 1_000), empty: range(5, 5), large: range(10**14 + 100)}
-    gaps = with_gap("", [1_000, 5, 200], 10**14)
+    offsets = {small: range(100, 1_000), empty: range(5, 5), large: range(300)}
     batch_of = {small: bytes(record_batch([bytes(100)])), large: bytes(record_batch([bytes(9_000)]))}
 
     def read(partition: TopicPartition, offset: int, committed: bool) -> Fetched:
@@ -63,7 +61,7 @@ def test_samples_from_all_partitions_give_the_size_of_the_history_without_its_ga
         return Fetched(batch_of[partition], Bounds(0, 1_000, 1_000))
 
     source: Any = SimpleNamespace(patiently=lambda call: call(), history_offsets=lambda _: offsets, read=read)
-    assert history_sizes(source, list(offsets), gaps).total() == 900 * len(batch_of[small]) + 300 * len(batch_of[large])
+    assert history_sizes(source, list(offsets)).total() == 900 * len(batch_of[small]) + 300 * len(batch_of[large])
 
 
 def test_two_sides_that_wait_for_their_buckets_do_not_count_as_equal() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from klamm.cluster.topic_config import PARTITIONS_PER_TOPIC_MAX, validate
 from klamm.proto.offset_gaps import (
-    OFFSET_GAPS,
+    RESTORES,
     end_of_last_gap,
     gaps_of,
     id_floor,
@@ -61,13 +61,13 @@ def test_the_setting_stays_valid_for_the_largest_topic() -> None:
     setting = ""
     for number in range(1, 4):
         setting = with_gap(setting, [number * 10**15] * PARTITIONS_PER_TOPIC_MAX, (number + 1) * 10**15)
-        assert validate(OFFSET_GAPS, setting) is None
+        assert validate(RESTORES, setting) is None
     assert end_of_last_gap(setting) == 4 * 10**15
 
 
 @pytest.mark.parametrize("text", ["5", "5:", "5:1;", "5:-1", "x:1"])
 def test_another_text_is_refused(text: str) -> None:
-    assert validate(OFFSET_GAPS, text)
+    assert validate(RESTORES, text)
 
 
 def test_a_setting_from_another_topic_makes_no_group_skip_records() -> None:

@@ -11,7 +11,7 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.tiering.restored_groups import RestoredGroups
 from klamm.cluster.records import CONFIG_RESOURCE_TOPIC, config_record
-from klamm.proto.offset_gaps import OFFSET_GAPS, id_floor, id_floor_at, offset_after_gap, with_gap
+from klamm.proto.offset_gaps import RESTORES, id_floor, id_floor_at, offset_after_gap, with_gap
 
 Join = Callable[[CoordinatorUnderTest], Awaitable[int]]
 """Joins the group `g`, and returns the member's epoch."""
@@ -38,7 +38,7 @@ async def streams(test: CoordinatorUnderTest) -> int:
 async def list_gap(test: CoordinatorUnderTest, end: int) -> None:
     test.on_command = lambda: list_gap(test, end)  # a refresh of the metadata must not drop the setting
     old = test.image
-    setting = config_record(CONFIG_RESOURCE_TOPIC, "t", OFFSET_GAPS, with_gap("", [0], end))
+    setting = config_record(CONFIG_RESOURCE_TOPIC, "t", RESTORES, with_gap("", [0], end))
     test.image = old.replay([setting], old.end_offset)
     await test.coordinator.on_metadata(old, test.image)
 

@@ -10,8 +10,6 @@ from harness.fake_admin import partition_info, topic_info
 from klamm.client.operations.lag import PartitionLag, group_lag
 from klamm.client.operations.offset_reset import OffsetChange, OffsetReset, reset_offsets
 from klamm.client.operations.offsets import offsets_by_time_within
-from klamm.client.operations.record_range import END
-from klamm.client.operations.trim import plan_trim
 from klamm.client.structs import (
     EARLIEST,
     LATEST,
@@ -122,12 +120,3 @@ def test_a_group_with_members_is_not_reset() -> None:
     admin.describe_consumer_groups.return_value = {"billing": EMPTY._replace(state="Stable", members=(MEMBER,))}
     with pytest.raises(NonEmptyGroupError, match="is Stable and has 1 members"):
         reset_offsets(admin, "billing", None, OffsetReset(), execute=True)
-
-
-def test_a_shift_and_a_trim_do_not_count_the_gap_of_a_restore() -> None:
-    admin = admin_with({FIRST: 45})
-    admin.describe_topics.return_value = [topic_info(partition_info(0)._replace(gaps=(range(20, 45),)))]
-    (change,) = reset_offsets(admin, "billing", None, OffsetReset(shift=-3), execute=False)
-    assert change.new_offset == 17
-    (step,) = plan_trim(admin, "orders", set(), END)
-    assert step.offset_count == 15

@@ -21,7 +21,7 @@ from klamm.cluster.security.command_rights import missing_right
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset
-from klamm.proto.offset_gaps import OFFSET_GAPS
+from klamm.proto.restores import RESTORES
 
 ON = Authorization(True, frozenset({"User:admin"}))
 TOPIC, CLUSTER = ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED
@@ -181,14 +181,14 @@ def test_only_an_administrator_may_name_the_author_of_a_setting() -> None:
 def test_the_owner_of_a_topic_cannot_invent_gaps_but_may_repeat_them() -> None:
     image = image_with(Operation.ALL, ResourceType.TOPIC, "orders")
     create = pb.Command(principal="User:ann")
-    create.create_topics.topics.add(name="orders", configs={OFFSET_GAPS: "9:0"})
+    create.create_topics.topics.add(name="orders", configs={RESTORES: "9:0"})
     alter = pb.Command(principal="User:ann")
     resource = alter.incremental_alter_configs.resources.add(
         resource_type=CONFIG_RESOURCE_TOPIC, resource_name="orders"
     )
-    resource.configs.add(name=OFFSET_GAPS, value="9:0", operation=pb.ALTER_CONFIG_SET)
+    resource.configs.add(name=RESTORES, value="9:0", operation=pb.ALTER_CONFIG_SET)
     assert error_of(create, image, ON) is CLUSTER
     assert error_of(alter, image, ON) is CLUSTER
 
-    restored = image.replay([config_record(CONFIG_RESOURCE_TOPIC, "orders", OFFSET_GAPS, "9:0")], image.end_offset)
+    restored = image.replay([config_record(CONFIG_RESOURCE_TOPIC, "orders", RESTORES, "9:0")], image.end_offset)
     assert error_of(alter, restored, ON) is None
