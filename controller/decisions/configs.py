@@ -305,7 +305,7 @@ def _raised_epochs(image: MetadataImage, records: list[MetadataRecord]) -> Itera
     """
     for record in records:
         config = record.config
-        if config.resource_type != CONFIG_RESOURCE_TOPIC or config.name != RESTORES or not config.value:
+        if config.resource_type != CONFIG_RESOURCE_TOPIC or config.key != RESTORES or not config.value:
             continue
         floor = id_floor(last_restore_ms(config.value))
         for partition in image.topics[config.resource_name].partitions:
