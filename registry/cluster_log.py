@@ -23,9 +23,11 @@ from ..client import (
     UnknownTopicOrPartitionError,
 )
 from ..client.structs import SCHEMAS_TOPIC
-from ..proto.copies import earlier_topic_ids
+from ..proto.copies import earlier_topic_ids, read_only_message
+from ..proto.restores import Restore, id_floor
+from ..transport.cancellation import end_tasks
 from ..transport.timeouts import GrowingTimeouts
-from .log import LogError, LogInfo, LogRecord, UnusableTopicError
+from .log import LogError, LogInfo, LogRecord, LogRestoredError, UnusableTopicError
 from .records import CLEANUP_HEADERS
 
 logger = logging.getLogger(__name__)
@@ -75,9 +77,14 @@ class ClusterLog:
         self._topic_id = ""
         self._position: int | None = None
         self._loss: str | None = None
+        self._restores: set[Restore] = set()  # as of the last `open`
+        self._id_floor = 0
+        self._is_empty = False
+        self._is_restored = False  # since then
+        self._watcher: asyncio.Task[None] | None = None
 
     async def open(self) -> LogInfo:
-        """Creates the topic, or checks it. After an error, it can be called again.
+        """Creates the topic, or checks it. After an error or a restore, it can be called again.
 
         :raises UnusableTopicError: the topic has other settings than it needs
         :raises KafkaError: the cluster cannot be reached, or refuses
@@ -89,15 +96,27 @@ class ClusterLog:
         cluster = await self._admin.describe_cluster()
         await self._producer.start()
         await self._consumer.start()
+        self._consumer.assign([])  # forgets the position from before a restore
         self._consumer.assign([self._partition])
+        self._position = None
+        self._loss = None
+
+        self._restores = set(topic.restores)
+        # The broker that has described the cluster may not know of the topic's last restore yet.
+        self._id_floor = max([cluster.id_floor, *(id_floor(restore.time_ms) for restore in topic.restores)])
+        self._is_restored = False
+        if self._watcher is None:
+            self._watcher = asyncio.create_task(self._watch())
         tombstone_retention_s = int(settings["delete.retention.ms"]) / 1000
-        return LogInfo(cluster.cluster_id, self._topic_id, tombstone_retention_s, earlier_ids, cluster.id_floor)
+        return LogInfo(cluster.cluster_id, self._topic_id, tombstone_retention_s, earlier_ids, self._id_floor)
 
     async def end_offset(self) -> int:
         """Returns the end offset of the topic. See `Log`."""
         async with self._errors():
             with self._timeouts.attempt(None, _ATTEMPT_MS) as attempt:
-                return (await self._consumer.end_offsets([self._partition], attempt.timeout_ms))[self._partition]
+                ends = await self._consumer.end_offsets([self._partition], attempt.timeout_ms)
+        self._is_empty = ends[self._partition] == 0
+        return ends[self._partition]
 
     async def read(self, offset: int) -> tuple[Sequence[LogRecord], int]:
         """Returns records from `offset` on, and the offset to read next. See `Log`."""
@@ -112,16 +131,20 @@ class ClusterLog:
     async def append(self, key: bytes, value: bytes) -> int:
         """Writes a record, and returns its offset. See `Log`."""
         async with self._errors():
+            await self._check_writable()
             return (await self._producer.send_and_wait(self._topic, value, key, partition=0)).offset
 
     async def clean_up(self, keys: Sequence[bytes]) -> None:
         """Writes a tombstone for each key. See `Log`."""
         async with self._errors():
+            await self._check_writable()
             for sent in [await self._producer.send(self._topic, None, key, CLEANUP_HEADERS, 0) for key in keys]:
                 await sent
 
     async def close(self) -> None:
         """Closes the clients, without waiting for unsent records."""
+        if self._watcher is not None:
+            await end_tasks(self._watcher)
         await asyncio.gather(self._producer.close(timeout=0), self._consumer.close(), self._admin.close())
 
     async def _find_or_create(self) -> TopicInfo:
@@ -173,13 +196,49 @@ class ClusterLog:
                 ) from None
         return settings
 
+    async def _watch(self) -> None:
+        """Looks for restores, so that an instance that only reads stops serving the lost schemas."""
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            with suppress(KafkaError, LogError):  # reads report these
+                await self._describe()
+
+    async def _check_writable(self) -> None:
+        """Refuses a write that was decided before a restore, because it could reuse a lost id (rule 51)."""
+        topic = await self._describe()
+        if topic.is_copy:  # its restore could finish before the write arrives
+            raise LogError(read_only_message(self._topic))
+        if self._is_empty:  # a backup that lacks this topic leaves its note only on other topics
+            cluster = await self._admin.describe_cluster()
+            if cluster.id_floor and not self._id_floor:
+                raise self._restored()
+
+    async def _describe(self) -> TopicInfo:
+        """Returns the topic's metadata.
+
+        :raises LogRestoredError: it has been restored since it was opened
+        """
+        known = self._restores  # taken now, because `open` may run during the request
+        (topic,) = await self._admin.describe_topics([self._topic])
+        if not known.issuperset(topic.restores):
+            raise self._restored()
+        return topic
+
+    def _restored(self) -> LogRestoredError:
+        """Makes all calls fail until the next `open`, and returns their error."""
+        self._is_restored = True
+        return LogRestoredError(f"the topic {self._topic} was restored, and is being read again")
+
     @asynccontextmanager
     async def _errors(self) -> AsyncIterator[None]:
+        if self._is_restored:
+            raise self._restored()
         if self._loss is not None:
             raise UnusableTopicError(self._loss)
         try:
             yield
         except OffsetOutOfRangeError as error:
+            await self._check_identity()
             self._loss = f"The topic {self._topic} has lost records: {error}. {_RESCUE}"
             raise UnusableTopicError(self._loss) from None
         except KafkaError as error:
@@ -189,7 +248,7 @@ class ClusterLog:
     async def _check_identity(self) -> None:
         try:
             async with asyncio.timeout(_CHECK_S):
-                (topic,) = await self._admin.describe_topics([self._topic])
+                topic = await self._describe()
         except UnknownTopicOrPartitionError:  # not final: a broker that has just started may be wrong
             raise UnusableTopicError(f"The topic {self._topic} was deleted. {_RESCUE}") from None
         except (KafkaError, TimeoutError):

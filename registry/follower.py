@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from .log import Log, LogError, LogInfo, LogRecord, UnusableTopicError
+from ..proto.errors import KafkaError
+from .log import Log, LogError, LogInfo, LogRecord, LogRestoredError, UnusableTopicError
 from .replay import Replay
 from .state import State
 
@@ -22,11 +23,12 @@ class Follower:
 
     def __init__(self, log: Log, info: LogInfo, default_level: str, counters: Counter[str]) -> None:
         self._log = log
-        self._info = info
+        self.info = info
         self._default_level = default_level
         self._counters = counters
         self._progress = asyncio.Event()
         self._failure: UnusableTopicError | None = None
+        self._is_outdated = False  # `replay` is from before a restore
         self.replay = self._new_replay()
         self.awaited: dict[int, bool] = {}  # by the `node` of a write: whether it was seen to count
 
@@ -45,7 +47,7 @@ class Follower:
             while await self._read_to(replay, await self._log.end_offset()):
                 is_compacted = True
             # If the load took longer, a tombstone for a record that was already read may have been missed.
-            if not is_compacted or clock() - started < self._info.tombstone_retention_s:
+            if not is_compacted or clock() - started < self.info.tombstone_retention_s:
                 break
             logger.warning("registry_load_repeated reason=it took longer than delete.retention.ms")
         if replay.is_shifted_copy():
@@ -59,9 +61,15 @@ class Follower:
         """Applies new records until it is cancelled."""
         while True:
             try:
-                await self._follow()
+                if self._is_outdated:
+                    await self._start_over()
+                else:
+                    await self._follow()
                 self._failure = None
-            except (LogError, UnusableTopicError) as error:
+            except LogRestoredError:
+                self._is_outdated = True
+                self._failure = None
+            except (KafkaError, LogError, UnusableTopicError) as error:
                 logger.debug("registry_read_failed error=%s", error)  # the caller that waits for it reports the error
                 self._failure = error if isinstance(error, UnusableTopicError) else None
                 await asyncio.sleep(_RETRY_S)
@@ -73,10 +81,17 @@ class Follower:
 
         :raises UnusableTopicError: the topic cannot serve as the registry's log
         """
-        while self.replay.position < offset:
+        while self._is_outdated or self.replay.position < offset:
             await self._progress.wait()
             if self._failure is not None:
                 raise self._failure
+
+    async def _start_over(self) -> None:
+        logger.warning("registry_reloads offset=%d reason=the topic was restored", self.replay.position)
+        self._counters["reloads"] += 1
+        self.info = await self._log.open()
+        await self.load()
+        self._is_outdated = False
 
     async def _follow(self) -> None:
         records, position = await self._log.read(self.replay.position)
@@ -105,8 +120,8 @@ class Follower:
         replay.position = position
 
     def _new_replay(self) -> Replay:
-        state = State(self._default_level, self._info.cluster_id_floor)
-        return Replay(state, self._info.topic_id, self._counters, self._info.earlier_topic_ids)
+        state = State(self._default_level, self.info.cluster_id_floor)
+        return Replay(state, self.info.topic_id, self._counters, self.info.earlier_topic_ids)
 
 
 def _has_gap(replay: Replay, records: Sequence[LogRecord], position: int) -> bool:

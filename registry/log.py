@@ -10,6 +10,10 @@ class LogError(Exception):
     """The cluster failed the request, or did not confirm it. Another attempt may succeed."""
 
 
+class LogRestoredError(LogError):
+    """A restore has replaced the records, so the log must be opened and read again."""
+
+
 class UnusableTopicError(Exception):
     """The topic cannot hold the registry's state, or has lost it. The message says what to do."""
 

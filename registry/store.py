@@ -65,8 +65,7 @@ class Store:
         self._syncs_begun = self._last_good_sync = 0
         self._lease_end = -math.inf
         self._wants_lease = asyncio.Event()
-        self._topic_id = self._last_error = ""
-        self.cluster_id = ""
+        self._last_error = ""
         self.bytes_max = bytes_max
         """Writes that would raise `stored_bytes` above this are refused. Loading is not limited."""
         self._user_bytes_max = user_bytes_max or bytes_max // 4
@@ -81,6 +80,11 @@ class Store:
     def is_loaded(self) -> bool:
         """Whether `start` has succeeded."""
         return self._follower is not None
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the cluster that has the log. It is empty before `start`."""
+        return "" if self._follower is None else self._follower.info.cluster_id
 
     @property
     def state(self) -> State:
@@ -105,8 +109,6 @@ class Store:
         :raises KafkaError, LogError: the cluster cannot be reached, or refuses
         """
         info = await self._log.open()
-        self.cluster_id = info.cluster_id
-        self._topic_id = info.topic_id
         follower = Follower(self._log, info, self._default_level, self.counters)
         await follower.load()
         self._follower = follower
@@ -193,7 +195,7 @@ class Store:
             seq = follower.replay.position
             node = self._random.randrange(1, 2**53)
             owner = follower.replay.owner_of(decision.change.item, author.owner)
-            key, value = encode(decision.change, seq, node, self._topic_id, owner)
+            key, value = encode(decision.change, seq, node, follower.info.topic_id, owner)
             self._check_capacity(decision.change.item, value, owner if author.owner else "")
             follower.awaited[node] = False
             unknown[node] = decision
@@ -279,13 +281,18 @@ class Store:
             try:
                 async with asyncio.timeout(self._timeout_s):
                     await self._sync()
-                    if keys := self._following().replay.obsolete_keys():
-                        async with self._write_lock:
-                            await self._log.clean_up(keys[:_TOMBSTONES_MAX])
+                    if self._following().replay.obsolete_keys():
+                        await self._clean_up()
             except TimeoutError:
                 self.is_reachable = False
             except (LogError, UnusableTopicError) as error:
                 self._note(error)
+
+    async def _clean_up(self) -> None:
+        async with self._write_lock:
+            await self._sync()  # a restore during the wait may have made obsolete records current again
+            if keys := self._following().replay.obsolete_keys():
+                await self._log.clean_up(keys[:_TOMBSTONES_MAX])
 
     @asynccontextmanager
     async def _deadline(self, outcome: str) -> AsyncIterator[None]:
