@@ -110,7 +110,6 @@ nav:
           - operations/backups.md
           - operations/object-storage.md
           - operations/standby.md
-          - operations/offset-gaps.md
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/containers.md

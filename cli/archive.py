@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from ..client.operations.restored_ends import ends_and_steps
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
 from ..deploy.machine.errors import check_operating_system
@@ -279,6 +280,8 @@ def _restore_backup(
         f"{count_of(restored.groups, 'group')}, {count_of(restored.acls, 'ACL')}, "
         f"{count_of(restored.quotas, 'quota')} and {count_of(restored.passwords, 'password')}."
     )
+    if restored.ends:
+        say(ends_and_steps(restored.ends))
     if restored.rights_back:
         say("\n  ".join(("These rights were restored:", *restored.rights_back)))
     if restored.rights_left_out:

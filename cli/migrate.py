@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..client.operations.restored_ends import ends_and_steps
 from ..client.operations.units import parse_size_bytes, shown_value, size_text
 from ..client.operations.wording import count_of, time_ago
 from ..proto.copy_notes import LAG_MS_MAX
@@ -295,6 +296,8 @@ def promote(
     if as_json:
         print_json(asdict(done))
         return
+    if done.ends:
+        say(ends_and_steps(done.ends))
     for warning in done.warnings:
         say(warning)
     if done.promoted_before:

@@ -10,10 +10,11 @@ import typer
 
 from ..client.operations.offsets import offsets_by_time
 from ..client.operations.partitions import name_of
+from ..client.operations.restored_ends import ends_text
 from ..client.operations.status.health import is_under_replicated
 from ..client.operations.status.problems import line_of, of_topic
 from ..client.operations.status.topic_state import may_be_tiered, topic_state, write_refusals
-from ..client.operations.units import shown_value, size_text
+from ..client.operations.units import shown_value, size_text, timestamp_text
 from ..client.operations.wording import count_of, id_list
 from ..client.structs import (
     EARLIEST,
@@ -31,6 +32,7 @@ from ..client.structs import (
 )
 from ..proto.errors import KafkaError, TopicAlreadyExistsError
 from ..proto.identifiers import TopicPartition
+from ..proto.restores import RESTORES
 from .arguments import Topic, plain_settings
 from .commands import command_group
 from .completion import complete_topic
@@ -207,9 +209,11 @@ def describe_topics(
         set_here = [
             f"{entry.name}={shown_value(entry.name, entry.value)}"
             for entry in configs[resource]
-            if entry.source == "TOPIC"
+            if entry.source == "TOPIC" and entry.name != RESTORES
         ]
         print(f"settings: {', '.join(set_here) or 'all defaults'}")
+        for restore in topic.restores:
+            print(f"restored at {timestamp_text(restore.time_ms)} with the ends {ends_text(restore.ends)}")
         columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
         print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
         if topic_tiers := _tiers_of(topic, tiers):
@@ -367,6 +371,7 @@ def _document(
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
         "partitions": [partition._asdict() for partition in topic.partitions],
+        "restores": [restore._asdict() for restore in topic.restores],
         "tiers": [{"partition": number, **tier._asdict()} for number, tier in _tiers_of(topic, tiers).items()],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
         "write_refusals": [refusal._asdict() for refusal in write_refusals(topic, configs, full)],

@@ -35,6 +35,7 @@ from ..proto.errors import (
     WakeupError,
 )
 from ..proto.identifiers import TopicPartition
+from ..proto.restores import Restore
 from . import errors as errors
 from .errors import IllegalOperation
 from .structs import (
@@ -221,6 +222,7 @@ __all__ = [
     "Receipt",
     "RecordMetadata",
     "ResourceType",
+    "Restore",
     "RetriableError",
     "RoundRobinPartitionAssignor",
     "SaslAuthenticationFailedError",

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from ..client.operations.status.topic_state import may_be_tiered
 from ..client.operations.units import plain_value, readable_value, size_text
 from ..client.structs import ConfigEntry
+from ..proto.restores import RESTORES
 
 _LONG_MAX: Final = 2**63 - 1
 _NO_LIMIT: Final = "no limit"
@@ -34,6 +35,8 @@ def topic_settings(entries: Sequence[ConfigEntry]) -> TopicSettings:
     parts = TopicSettings([], [], [], [])
     common = _COMMON_IF_TIERED if may_be_tiered(entries) else _COMMON
     for entry in sorted(entries, key=lambda entry: (entry.source != "TOPIC", entry.name)):
+        if entry.name == RESTORES:
+            continue  # the table of partitions shows it, and nobody should change it
         if entry.source != "DEFAULT":
             parts.changed.append(entry)
         elif entry.is_ignored:

@@ -26,9 +26,10 @@ _ENTRY: Final = re.compile(r"[0-9]{1,14}:[0-9]{1,19}(,[0-9]{1,19})*")
 
 
 class Restore(NamedTuple):
-    """One restore of a topic."""
+    """One restore or forced promotion of a topic."""
 
     time_ms: int
+    """When it happened, in milliseconds since 1970."""
     ends: tuple[int, ...]
     """For each restored partition, the first offset that may have belonged to a lost record."""
 

@@ -202,7 +202,7 @@ class Kit(Assertions):
 
         The bucket first gets all that is committed. With `back_up=False` it does not, so the last seconds are lost as
         in a real disaster. Open transactions are aborted, and the cluster gets a new id: start new clients afterwards.
-        New records get much higher offsets than the restored ones.
+        New records continue at the restored ends, so they take the offsets of lost ones.
 
         :raises ClusterStateError: the cluster has no bucket, or the restore has failed
         """

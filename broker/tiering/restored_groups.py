@@ -1,7 +1,7 @@
 """Decides what a restore from a bucket changes in a partition of __consumer_offsets (rule 51). Pure.
 
-Groups lose their members, so that no client of the lost cluster can commit without joining again. Offsets beyond the end
-of a partition are lowered to it.
+Groups lose their members, so that no client of the lost cluster can commit without joining again. Offsets beyond the
+end of a partition are lowered to it.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ from ...broker.bucket.round_objects import RoundName, image_of, round_names
 from ...broker.bucket.store import Store
 from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
+from ...client.operations.restored_ends import ends_and_steps
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import RealFileSystem
 from ...cluster.process.system_clock import SystemClock
@@ -227,6 +228,7 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     print(f"Restored the cluster {plan.old_cluster_id} as it was at {shown_time(plan.round.time_ms)}.")
     print(f"Its new id is {plan.cluster_id}. Topics: {len(image.topics)}, partitions: {image.partition_count}.")
     print(f"Open transactions were aborted ({restored.aborted_count} markers). Restart all clients.")
+    _describe_ends(image, plan.restored_ms)
     _describe_left_out(plan.round, image)
     _describe_fewer_replicas(image_of(plan.round), len(plan.racks))
     if missing_settings := _missing_settings(plan.round):
@@ -239,6 +241,17 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
         )
+
+
+def _describe_ends(image: MetadataImage, restored_ms: int) -> None:
+    ends = {
+        name: restore.ends
+        for name in image.topics
+        for restore in image.restores(name)
+        if restore.time_ms == restored_ms
+    }
+    if ends:
+        print(ends_and_steps(ends))
 
 
 def _describe_left_out(state: Round, image: MetadataImage) -> None:

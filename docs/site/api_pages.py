@@ -94,7 +94,7 @@ SECTIONS: Final = {
             "topics",
             "Create, describe and delete topics.",
             "create_topics list_topics describe_topics create_partitions delete_topics",
-            "NewTopic, NewPartitions, CreatedTopic, TopicInfo, PartitionInfo",
+            "NewTopic, NewPartitions, CreatedTopic, TopicInfo, PartitionInfo, Restore",
         ),
         _admin(
             "records",

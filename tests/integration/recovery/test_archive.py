@@ -467,7 +467,7 @@ def test_a_topic_that_has_come_back_empty_gets_all_records(source: str, tmp_path
         admin.delete_topics(["large"])
         admin.create_topics([NewTopic("large", 1, 1, topic_configs={"retention.bytes": "1"})])
         assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
-        assert [gap.start for gap in admin.describe_topics(["large"])[0].partitions[0].gaps] == [3]
+        assert [note.ends for note in admin.describe_topics(["large"])[0].restores] == [(3,)]
         assert own_settings(admin, "large") == limits | {RESTORES: ANY, TOPIC_IDS: ANY}
         admin.delete_topics(["large"])
 

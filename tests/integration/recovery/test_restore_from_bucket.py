@@ -64,13 +64,14 @@ def test_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> No
             producer.begin_transaction()
             producer.send("orders", b"open").get(timeout=WAIT_S)
             cluster.stop()
-            assert "Restored the cluster" in cluster.restore_from_bucket()
+            output = cluster.restore_from_bucket()
             with pytest.raises(ProducerFencedError):
                 producer.commit_transaction()
         _write(servers, b"new")
         with Admin(bootstrap_servers=servers) as admin:
-            (gap,) = admin.describe_topics(["orders"])[0].partitions[0].gaps
-            assert _values(servers, 2) == [(0, b"committed"), (gap.stop, b"new")]
+            (restore,) = admin.describe_topics(["orders"])[0].restores
+            assert f"orders: 0={restore.ends[0]}" in output
+            assert _values(servers, 2) == [(0, b"committed"), (restore.ends[0] + 1, b"new")]  # after the abort marker
             assert admin.list_consumer_group_offsets("billing")[ORDERS].offset == 1
 
 

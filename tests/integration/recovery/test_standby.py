@@ -143,6 +143,16 @@ def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> Non
     assert standby.is_healthy()
 
 
+@pytest.mark.rules("51")
+def test_a_forced_promotion_notes_its_ends_once_and_raises_the_epochs(primary: Site, standby: Site) -> None:
+    standby.migrate("copy --once", primary)
+    assert "orders: 0=10" in standby.migrate("promote --force *")
+    standby.migrate("promote --force *")
+    (topic,) = standby.admin.describe_topics(["orders"])
+    assert [restore.ends for restore in topic.restores] == [(10,)]
+    assert topic.partitions[0].leader_epoch > 1_000_000
+
+
 def test_the_status_fails_beyond_the_allowed_lag(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
     earlier_ms = now_ms() - 120_000

@@ -207,8 +207,7 @@ def test_a_backup_and_a_restore(secure_node: LocalCluster, admin: Admin, new_use
     admin.delete_topics(["stock"])
     klamm_as(new_user("Restoring single topics"), "restore saved --topic stock")
     assert items("stock", **owner) == ["milk"]
-    (gap,) = admin.describe_topics(["stock"])[0].partitions[0].gaps
-    assert admin.list_consumer_group_offsets("stocktaking")["stock", 0].offset == gap.stop
+    assert admin.list_consumer_group_offsets("stocktaking")["stock", 0].offset == 1
 
 
 def test_a_standby(admin: Admin, new_user: NewUser, tmp_path: Path) -> None:

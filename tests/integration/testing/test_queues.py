@@ -248,10 +248,10 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
 
     with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
         admin.ensure_delays("mails")
-        producer.send("mails", b"after the gap", partition=0).get()
+        producer.send("mails", b"after the restore", partition=0).get()
         producer.send("mails", b"delayed", delay=0.1).get()
     with worker() as consumer:
-        for value in (b"after the gap", b"delayed"):
+        for value in (b"after the restore", b"delayed"):
             with next(consumer) as job:
                 assert job.value == value
     queue.wait_drained()

@@ -21,7 +21,6 @@ from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.restoring import Machine
 from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import Offset, TopicId, TopicPartition
-from klamm.proto.offset_gaps import Gaps
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
 from klamm.proto.records.transaction_marker import read_marker
@@ -48,20 +47,22 @@ class State:
 
     records: defaultdict[TopicPartition, dict[int, Record]] = field(default_factory=lambda: defaultdict(dict))
     ends: dict[TopicPartition, int] = field(default_factory=dict)
-    gaps: dict[TopicPartition, Gaps] = field(default_factory=dict)
+    round_ends: dict[TopicPartition, int] = field(default_factory=dict)  # without what the restore has appended
+    noted_ends: dict[TopicPartition, int] = field(default_factory=dict)
+    leader_epoch: int = 0  # of `PLAIN`
     held_since_ms: dict[TopicPartition, int] = field(default_factory=dict)
 
     def values(self, partition: TopicPartition) -> list[bytes]:
         return [value or b"" for _, value in self.records[partition].values()]
 
     def committed_offsets(self, *, as_in_round: bool = False) -> dict[bytes, int]:
-        """By group. Each commits for `PLAIN` alone. `as_in_round`: before the restore has moved them past the gap."""
+        """By group. Each commits for `PLAIN` alone. `as_in_round`: before the restore has lowered them."""
         offsets = {}
         for name in [each for each in self.records if each.topic == "__consumer_offsets"]:
-            for key, value in self.records[name].values():
+            for position, (key, value) in self.records[name].items():
                 if key and value and key[:2] in (b"\0\0", b"\0\1"):
                     (offset,) = struct.unpack_from(">q", value, 2)
-                    if not as_in_round or offset != self.gaps[PLAIN][-1].stop:
+                    if not as_in_round or position < self.round_ends[name]:
                         offsets[key[4 : 4 + key[3]]] = offset
         return offsets
 
@@ -115,16 +116,19 @@ class RestoreOracle:
         except RecoveryError:
             raise Breach("B14", f"{name.key} cannot be restored: {reasons}") from None
         for entry in plan.round.partitions:
+            partition = TopicPartition(image.topic_names[TopicId(bytes=entry.topic_id)], entry.partition)
+            state.round_ends[partition] = entry.end_offset
+            if restores := image.restores(partition.topic):
+                state.noted_ends[partition] = restores[-1].end_of(entry.partition)
             if entry.held_since_ms:
-                topic = image.topic_names[TopicId(bytes=entry.topic_id)]
-                state.held_since_ms[TopicPartition(topic, entry.partition)] = entry.held_since_ms
+                state.held_since_ms[partition] = entry.held_since_ms
+        state.leader_epoch = image.topics[PLAIN.topic].partitions[PLAIN.partition].leader_epoch
         self.held_back_count += bool(state.held_since_ms)
         disk.power_cut(self._world.disk_random)
         manager = LogManager.open(config.log_dirs[0], node_id=config.node_id, clock=SystemClock(), file_system=disk)
         for key, log in manager.logs.items():
             state.records[log.topic_partition] = await _committed(log, bucket, image.remote_log(key))
             state.ends[log.topic_partition] = log.log_end_offset
-            state.gaps[log.topic_partition] = image.offset_gaps(*log.topic_partition)
         await manager.shutdown(clean=False)
         return state
 
@@ -151,9 +155,10 @@ class RestoreOracle:
         require(latest == {key: value for key, (_, value) in last.items()}, f"the compacted topic has {latest}: {last}")
         plain = offsets.pop(b"reader", 0)
         require(offsets == {key: at + 1 for key, (at, _) in last.items()}, f"the offsets {offsets} do not fit {last}")
-        is_in_gap = PLAIN in state.held_since_ms and plain <= state.ends[PLAIN]
+        is_held_back = PLAIN in state.held_since_ms
         require(
-            not plain or plain - 1 in state.records[PLAIN] or is_in_gap, f"the committed offset {plain} is past the end"
+            not plain or plain - 1 in state.records[PLAIN] or is_held_back,
+            f"the committed offset {plain} is past the end",
         )
         delayed = {
             value for each in tuple(state.records) if each.topic.startswith("jobs") for value in state.values(each)
@@ -161,16 +166,17 @@ class RestoreOracle:
         taken_ms = state.held_since_ms.get(TopicPartition("jobs", 0), name.time_ms)
         lost = [each for each, ms in self.delayed_ms.items() if ms < taken_ms and each not in delayed]
         require(not lost, f"the delayed records {lost} are lost")
-        self.check_gaps(state, name)
+        self.check_ends(state, name)
 
-    def check_gaps(self, state: State, name: RoundName) -> None:
-        """No offset that any cluster has acknowledged is free, and no group is left just before a gap (rule 51)."""
-        for partition, offset in self.placed:
-            if offset >= state.ends[partition]:
-                raise Breach(51, f"a restore of {name.key} would hand out offset {offset} of {partition} again")
+    def check_ends(self, state: State, name: RoundName) -> None:
+        """The noted ends lie between the last record and the first new one, and no group is beyond them (rule 51)."""
+        for partition in (*WRITTEN, LATEST):
+            noted_end = state.noted_ends.get(partition, -1)
+            if not max(state.records[partition], default=-1) < noted_end <= state.ends[partition]:
+                raise Breach(51, f"a restore of {name.key} has noted the wrong end {noted_end} for {partition}")
         for group, offset in state.committed_offsets().items():
-            if offset in state.gaps[PLAIN][-1]:
-                raise Breach(51, f"after a restore of {name.key}, {group!r} shows a lag although it had caught up")
+            if offset > state.noted_ends[PLAIN]:
+                raise Breach(51, f"after a restore of {name.key}, {group!r} would skip the records below {offset}")
 
 
 async def _committed(log: PartitionLog, bucket: SimulatedBucket, record: RemoteLogRecord) -> dict[int, Record]:

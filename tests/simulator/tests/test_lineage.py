@@ -156,7 +156,7 @@ def test_a_cluster_that_wakes_after_a_take_over_refuses_writes_and_leaves_the_bu
 
 
 @pytest.mark.job("recovery")
-def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
+def test_a_tiered_topic_can_be_left_out_of_a_second_restore() -> None:
     async def scenario(first: Cluster) -> None:
         await write_history(first)
         await first.admin(lambda admin: admin.alter_configs([ConfigResource("TOPIC", "t", NO_UPLOADS)]))
@@ -168,7 +168,7 @@ def test_a_tiered_topic_can_be_left_out_before_its_gap_is_uploaded() -> None:
         await third.write(range(30, 31))
         values = await third.values()
         assert values[0] == 0
-        assert values[third.gaps()[-1].stop] == 30
+        assert values[third.restored_end()] == 30
 
     run(scenario)
 

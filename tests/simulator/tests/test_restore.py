@@ -54,9 +54,7 @@ def test_records_and_groups_keep_their_offsets(start: int, tmp_path: Path) -> No
             restored = await restore(tmp_path, **me.settings)
             assert (restored.records, restored.expired, await me.log()) == (count, [], before)
         committed = [(await me.admin.list_consumer_group_offsets(group))[ORDERS].offset for group in groups]
-        (gap,) = (await me.admin.describe_topics(["orders"]))[0].partitions[0].gaps
-        assert gap.start == 12
-        assert committed == ([start, 7, gap.stop] if start < 12 else [gap.stop] * 3)
+        assert committed == [start, max(start, 7), 12]
         await me.write([12])
         copied = await back_up(tmp_path, **me.settings)
         assert (copied.records, copied.missed, list(copied.renamed)) == (len(before[2]) + 1, 0, ["orders"])
@@ -174,8 +172,6 @@ def test_batches_suit_the_topic_and_a_partial_append_is_completed(
     async def append_one(admin: AsyncAdmin, *arguments: Any, **more: Any) -> int:
         """A new leader may have only the first batch of a request."""
         for _, header in batches(*arguments[3:] or [b""]):
-            if not header.record_count:  # the gap
-                break
             sent.append(header)
             return await APPEND_COPY(admin, *arguments[:3], arguments[3][: header.size_bytes], **more)
         return await APPEND_COPY(admin, *arguments, **more)

@@ -121,8 +121,7 @@ def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_emp
         await other.write(range(4, 5), "uncopied")
         assert await other.values() == numbered(range(3, 10))
         uncopied = TopicPartition("uncopied", 0)
-        (gap,) = other.gaps(uncopied)
-        assert (gap.start, await other.values(uncopied)) == (4, {gap.stop: 4})
+        assert (other.restored_end(uncopied), await other.values(uncopied)) == (4, {4: 4})
         await other.back_up()
         new = rounds_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
@@ -308,7 +307,7 @@ def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
         await other.write(range(18, 19), "damaged")
         assert await other.values() == numbered(range(18))
         damaged = TopicPartition("damaged", 0)
-        assert await other.values(damaged) == {other.gaps(damaged)[0].stop: 18}
+        assert await other.values(damaged) == {other.restored_end(damaged): 18}
 
     run(scenario, retention_ms=0)
 
@@ -391,7 +390,9 @@ def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id
         assert await other.values(TopicPartition("unrelated", 0)) == numbered(range(3))
         assert await other.values(TopicPartition("tied", 0)) == {0: 0}
         await other.write(range(7, 8))
-        assert await other.values() == {0: 0, other.gaps()[0].stop: 7}  # the group does not skip the new record
+        assert await other.values() == {0: 0, other.restored_end(): 7}
+        committed = await other.admin(lambda admin: admin.list_consumer_group_offsets("g"))
+        assert all(commit.offset <= other.restored_end() for commit in committed.values())  # or it would skip the 7
 
     run(scenario, brokers=3, retention_ms=0)
 

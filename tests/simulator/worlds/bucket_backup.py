@@ -7,7 +7,6 @@ from typing import Any
 
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.offset_gaps import Gaps
 from klamm.proto.problems_pb2 import Problem, ProblemKind
 from simulator.schedule import AUTHORIZER
 from simulator.worlds.cluster import ClusterWorld, simulate
@@ -42,8 +41,8 @@ class Cluster:
 
         await as_client(self.world, work())
 
-    def gaps(self, partition: TopicPartition = T) -> Gaps:
-        return rounds_of(self.world)._metadata.image.offset_gaps(*partition)
+    def restored_end(self, partition: TopicPartition = T) -> int:
+        return rounds_of(self.world)._metadata.image.restores(partition.topic)[-1].end_of(partition.partition)
 
     async def values(self, partition: TopicPartition = T) -> dict[int, int]:
         found = await as_client(self.world, read(self.world, partition))

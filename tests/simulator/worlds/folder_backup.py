@@ -12,7 +12,6 @@ from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer
 from klamm.client import TopicPartition as Partition
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
-from klamm.proto.offset_gaps import offsets_between
 
 ORDERS = Partition("orders", 0)
 APPEND_COPY = AsyncAdmin.append_copy
@@ -35,7 +34,7 @@ class Operator:
                 await asyncio.sleep(1)  # for the marker, in simulated time
 
     async def log(self) -> tuple[int, int, list[tuple[Any, ...]]]:
-        """The start, the end without the gaps of restores, and the committed records."""
+        """The start, the end, and the committed records."""
         async with AsyncConsumer(**self.settings, isolation_level="read_committed") as consumer:
             start, end = await consumer.beginning_offsets([ORDERS]), await consumer.end_offsets([ORDERS])
             consumer.assign([ORDERS])
@@ -43,9 +42,7 @@ class Operator:
             found = []
             while await consumer.position(ORDERS) < end[ORDERS]:
                 found += (await consumer.poll(100)).get(ORDERS, [])
-        (topic,) = await self.admin.describe_topics(["orders"])
-        used = offsets_between(0, end[ORDERS], topic.partitions[0].gaps)
-        return start[ORDERS], used, [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
+        return start[ORDERS], end[ORDERS], [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
 
     async def back_up_and_delete(self) -> tuple[int, int, list[tuple[Any, ...]]]:
         await back_up(self.folder, **self.settings)

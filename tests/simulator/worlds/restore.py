@@ -324,11 +324,14 @@ class RestoreWorld:
                 raise Breach("B14", "consumers of the restored cluster do not get what its logs and objects have")
             await as_client(other, self._go_on(other, restored, state.committed_offsets(as_in_round=True)))
         await self._await_no_orphans(other, restored.plan.cluster_id)
-        self.oracle.check_gaps(await self.oracle.state_of(name, objects), name)  # the same round, a second time
-        await self._restore_across_the_gap(other)
+        await asyncio.sleep(1)  # epochs follow the seconds of the clock
+        second = await self.oracle.state_of(name, objects)
+        if second.leader_epoch <= state.leader_epoch:
+            raise Breach(51, f"a second restore of {name.key} hands out the leader epochs of the first")
+        await self._restore_the_restored(other)
 
-    async def _restore_across_the_gap(self, other: ClusterWorld) -> None:
-        """The restored cluster's own backup must have the records on both sides of its gap."""
+    async def _restore_the_restored(self, other: ClusterWorld) -> None:
+        """The restored cluster's own backup must have both the restored and the new records."""
         records = await as_client(other, read(other, *WRITTEN))
         now_ms = time.time_ns() // 1_000_000
         rounds = rounds_of(other)
@@ -338,19 +341,19 @@ class RestoreWorld:
         name = rounds.last.name
         state = await self.oracle.state_of(name, dict(self.bucket.objects))
         if records != {partition: state.records[partition] for partition in WRITTEN}:
-            raise Breach(51, f"a restore of {name.key} lacks records of a cluster that has a gap")
-        self.oracle.check_gaps(state, name)
+            raise Breach(51, f"a restore of {name.key} lacks records of a cluster that was restored itself")
+        self.oracle.check_ends(state, name)
 
     async def _change_something(self, other: ClusterWorld) -> None:
         """An idle cluster makes no rounds."""
         async with AsyncProducer(bootstrap_servers=other.bootstrap_servers) as producer:
-            await producer.send_and_wait("jobs", b"after the gap")
+            await producer.send_and_wait("jobs", b"after the restore")
 
     async def _go_on(self, other: ClusterWorld, restored: Restored, offsets: dict[bytes, int]) -> None:
         async with AsyncAdmin(bootstrap_servers=other.bootstrap_servers) as admin:
-            gap = restored.image.offset_gaps(*PLAIN)[-1]
+            end = restored.image.restores(PLAIN.topic)[-1].end_of(PLAIN.partition)
             for group, offset_in_round in offsets.items():
-                offset = gap.stop if offset_in_round in gap else offset_in_round
+                offset = min(offset_in_round, end)
                 if (found := await admin.list_consumer_group_offsets(group.decode()))[PLAIN].offset != offset:
                     raise Breach("B14", f"the group {group!r} has {found}, and not the offset {offset}")
             old = await admin.describe_transactions(each.transactional_id for each in await admin.list_transactions())

@@ -24,7 +24,7 @@ from klamm.broker.log.scrub import scrub_log
 from klamm.cluster.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
-from klamm.proto.records.batch import filler, gap_batches, parse_header
+from klamm.proto.records.batch import filler, parse_header
 
 pytestmark = pytest.mark.job("slow")
 
@@ -446,13 +446,13 @@ def _with_gap() -> tuple[FakeFileSystem, PartitionLog]:
     disk = FakeFileSystem()
     log = new_log(disk, CONFIG)
     append(log, b"old", epoch=0)
-    log.append_as_follower(gap_batches(1, GAP_END, 0), now_ms=NOW_MS, gaps=True)
+    far_apart = b"".join(filler(end - 1, end, 0) for end in (1 + 2**31, GAP_END + 1 - 2**31, GAP_END))
+    log.append_as_follower(far_apart, now_ms=NOW_MS, gaps=True)
     for _ in range(COUNT):
         append(log, b"new", epoch=1)
     return disk, log
 
 
-@pytest.mark.rules("51")
 def test_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
     disk, log = _with_gap()
     _, peer = _with_gap()
@@ -467,7 +467,6 @@ def test_the_loss_of_the_first_file_after_a_gap_is_noticed() -> None:
     assert content(again) == content(peer)
 
 
-@pytest.mark.rules("51")
 @pytest.mark.parametrize("way", ["by batch", "at once", "given up"])
 def test_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: str) -> None:
     disk, log = _with_gap()

@@ -178,7 +178,7 @@ def test_only_an_administrator_may_name_the_author_of_a_setting() -> None:
         assert error_of(command, image, ON) is error
 
 
-def test_the_owner_of_a_topic_cannot_invent_gaps_but_may_repeat_them() -> None:
+def test_the_owner_of_a_topic_cannot_invent_restores_but_may_repeat_them() -> None:
     image = image_with(Operation.ALL, ResourceType.TOPIC, "orders")
     create = pb.Command(principal="User:ann")
     create.create_topics.topics.add(name="orders", configs={RESTORES: "9:0"})
