@@ -115,6 +115,16 @@ async def charts_of(client: httpx.AsyncClient, query: str = "") -> dict[str, Any
         await asyncio.sleep(0.02)
 
 
+def test_a_restored_topic_shows_its_ends(cluster: LocalCluster) -> None:
+    async def test(client: httpx.AsyncClient) -> None:
+        assert '<td class="number">987</td>' in (await client.get("/topics/restored")).text
+
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("restored", 1, 1, topic_configs={"klamm.restores": "1000:987"})])
+        visit(cluster, test)
+        admin.delete_topics(["restored"])
+
+
 def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for page in ("/topics?name=orders", "/topics/orders"):
