@@ -798,7 +798,7 @@ class TopicDescription(_message.Message):
     DELAYS_FOR_FIELD_NUMBER: _builtins.int
     IS_COPY_FIELD_NUMBER: _builtins.int
     ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
-    OFFSET_GAPS_FIELD_NUMBER: _builtins.int
+    RESTORES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     error_code: _builtins.int
@@ -808,8 +808,8 @@ class TopicDescription(_message.Message):
     is_copy: _builtins.bool
     """it has the setting klamm.copy.of, and is read-only"""
     error_message: _builtins.str
-    offset_gaps: _builtins.str
-    """its setting klamm.offset.gaps"""
+    restores: _builtins.str
+    """its setting klamm.restores"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionDescription]: ...
     def __init__(
@@ -823,11 +823,11 @@ class TopicDescription(_message.Message):
         delays_for: _builtins.str = ...,
         is_copy: _builtins.bool = ...,
         error_message: _builtins.str = ...,
-        offset_gaps: _builtins.str = ...,
+        restores: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "error_message", b"error_message", "is_copy", b"is_copy", "is_internal", b"is_internal", "name", b"name", "offset_gaps", b"offset_gaps", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "error_message", b"error_message", "is_copy", b"is_copy", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "restores", b"restores", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -514,7 +514,7 @@ class RestorePlan(_message.Message):
     newest_number: _builtins.int
     """of the old cluster's rounds at that time; a later one shows that it still runs"""
     restored_ms: _builtins.int
-    """when the first machine was restored, which decides where the gaps end"""
+    """when the first machine was restored, which goes into the topics' klamm.restores"""
     @_builtins.property
     def round(self) -> Global___Round: ...
     @_builtins.property
