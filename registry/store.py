@@ -20,7 +20,7 @@ from .audit import Author, log_registry_change
 from .decision import Decision
 from .errors import Code, RegistryError
 from .follower import Follower
-from .log import Log, LogError, UnusableTopicError
+from .log import Log, LogError, LogRestoredError, UnusableTopicError
 from .records import Item, decode_value, encode
 from .sizes import STORED_BYTES_MAX
 from .state import DEFAULT_LEVEL, State
@@ -189,6 +189,7 @@ class Store:
                 return won
             if unknown and self.counters["reloads"] != reloads:
                 raise TimeoutError  # the record may have counted, and have been compacted since
+            reloads = self.counters["reloads"]
             decision = decide(follower.replay.state)
             if decision.change is None:
                 return decision
@@ -204,6 +205,8 @@ class Store:
                     self.counters["writes"] += 1
                     return decision
                 self.counters["write_conflicts"] += 1
+                del unknown[node]
+            except LogRestoredError:  # the restored log does not have this record
                 del unknown[node]
             except LogError as error:
                 self._note(error)

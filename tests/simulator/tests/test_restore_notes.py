@@ -106,7 +106,7 @@ def test_the_closing_marker_of_a_changelog_survives_restarts_and_compaction(tmp_
         first, second, *_ = await offsets(me)
         assert first == 0
         assert second > 3
-        assert not (await me.admin.describe_cluster()).problems
+        assert not (await me.admin.describe_cluster()).problems.faults
 
     eager = {"segment_bytes": "1024", "min_cleanable_dirty_ratio": "0.01", "delete_retention_ms": "1000"}
     run(tmp_path, test, 1, cleanup_policy="compact", **eager)
