@@ -162,6 +162,14 @@ CLIENT_CASES: Final = (
         evidence=Evidence.REPLAY,
     ),
     ClientCase(
+        name="commit-after-restore",
+        library="aiokafka",
+        versions="0.15",
+        file="broker/kafka/lost_membership.py",
+        what="A member from before a restore cannot commit without a generation; its group would skip new records.",
+        evidence=Evidence.LIBRARY,
+    ),
+    ClientCase(
         name="aliases-before-partitions",
         library="librdkafka",
         versions="2.15, 2.16",

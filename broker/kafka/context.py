@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import cached_property
 from secrets import randbelow
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ...cluster.image import MetadataImage
 from ...cluster.process.monitoring.metrics import Histogram
 from ...cluster.process.system_clock import SystemClock
+from ...proto.errors import ErrorCode
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId
 from ..access.client_warnings import ClientWarnings
 from ..access.shares import ClientShares
@@ -31,6 +32,7 @@ from .client_library import ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
 from .handlers.shared.share_sessions import ShareSessions
+from .lost_membership import LostMembership
 from .stalled_producers import StalledProducers
 
 if TYPE_CHECKING:
@@ -101,6 +103,7 @@ class RequestContext(ClientView):
     connection_opened_ms: int = 0  # monotonic
     listener: str = KAFKA_LISTENER  # its name: clients are told the addresses that brokers have under it
     library: ClientLibrary = ClientLibrary.OTHER
+    lost_membership: LostMembership = field(default_factory=LostMembership)  # shared by all requests of the connection
     _shares: ClientShares | None = field(init=False, default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -115,3 +118,8 @@ class RequestContext(ClientView):
     @property
     def connection(self) -> ClientConnection:
         return ClientConnection(self.connection_id, self.connection_opened_ms)
+
+    def note_member_errors(self, group_id: str, generation_id: int, errors: Collection[ErrorCode]) -> None:
+        """Tells `lost_membership` if these errors of a response make the client forget its generation."""
+        if ErrorCode.UNKNOWN_MEMBER_ID in errors or ErrorCode.ILLEGAL_GENERATION in errors:
+            self.lost_membership.note_refusal(group_id, generation_id, self.broker.groups.epoch_floor.current())

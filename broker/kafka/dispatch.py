@@ -23,6 +23,7 @@ from ..security.identity import ClientIdentity
 from .client_library import ClientLibrary, library_of, software_of
 from .context import RequestContext
 from .listener_context import ListenerContext
+from .lost_membership import LostMembership
 from .route import API_VERSIONS_KEY, PLAIN_REQUEST_BYTES_MAX, Deferred, Parts, Route, encoded_response, find_route
 from .table import APIS, Api
 from .throttling import metered
@@ -97,6 +98,7 @@ class Dispatcher:
         "_last_header",
         "_library",
         "_listener_name",
+        "_lost_membership",
         "_quotas",
         "_request_times",
         "_routes",
@@ -124,6 +126,7 @@ class Dispatcher:
         self._last_header: _Header | None = None
         self._earlier_header: _Header | None = None  # the last one that was different
         self._library = ClientLibrary.OTHER
+        self._lost_membership = LostMembership()
         self.software = ""
         self.client = client
         self.client_id = ""  # that of the last request, shortened
@@ -244,6 +247,7 @@ class Dispatcher:
             self.opened_ms,
             self._listener_name,
             self._library,
+            self._lost_membership,
         )
         context.software = self.software
         position = body.position

@@ -1,4 +1,4 @@
-"""Clients that have seen a lost history miss nothing of the new one, and get none of its numbers again (rule 51)."""
+"""Clients that have seen a lost history miss nothing of the new one (rule 51)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ from harness.waiting import WAIT_S
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
 from klamm.client.operations.lag import group_lag
 from klamm.deploy.local import LocalCluster
-from klamm.tables import scan
 from klamm.testing.relay import Relay
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
@@ -45,7 +44,7 @@ class Reader:
         self._command = [sys.executable, "-P", str(program), library, servers, reset]
         if library == "java":
             arguments = ["--bootstrap-server", servers, "--topic", TOPIC, "--group", library]
-            # As docs/operations/offset-gaps.md advises: with this check, version 4.4.0 sometimes stalls or fails.
+            # As disaster-recovery.md advises: with this check, version 4.4.0 sometimes stalls or fails.
             arguments += ["--command-property", "metadata.cluster.check.enable=false"]
             if reset == "earliest":
                 arguments.append("--from-beginning")
@@ -82,14 +81,16 @@ class Reader:
     def missing(self, values: list[str]) -> set[str]:
         return set(values) - set(self.printed())
 
-    def wait_for_exit_or(self, value: str) -> None:
-        def has_finished() -> bool:
-            return value in self.printed() or self.process.poll() is not None
+    def wait_for_exit_or(self, values: list[str]) -> None:
+        """Waits for all values, because a consumer may read on at its old position before it goes back."""
 
-        self._cluster.wait_until(has_finished, timeout_s=WAIT_S, what=f"{self.library} reads {value}")
+        def has_finished() -> bool:
+            return not self.missing(values) or self.process.poll() is not None
+
+        self._cluster.wait_until(has_finished, timeout_s=WAIT_S, what=f"{self.library} reads up to {values[-1]}")
 
     def expect(self, values: list[str]) -> None:
-        self.wait_for_exit_or(values[-1])
+        self.wait_for_exit_or(values)
         assert not self.missing(values), self.library
 
     def restart_after_failure(self, error: str) -> None:
@@ -194,7 +195,7 @@ def read_lost_records_and_pause(cluster: LocalCluster, readers: list[Reader]) ->
 
 
 def send_new_records_and_resume(cluster: LocalCluster, readers: list[Reader], *, is_restarted: bool) -> list[str]:
-    """Sends more records than were lost, so that an old position would be in range if its offset were used again."""
+    """Sends more records than were lost, so that an old position is in range again."""
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         known = [group.group_id for group in admin.list_consumer_groups() if group.group_id in GROUPS]
         assert not any(group.members for group in admin.describe_consumer_groups(known).values())
@@ -211,7 +212,7 @@ def send_new_records_and_resume(cluster: LocalCluster, readers: list[Reader], *,
 
 def expect_sdk_to_follow_a_new_topic_id(reader: Reader, new: list[str]) -> None:
     """A running consumer either asks for a restart, or joins its group again first and needs none."""
-    reader.wait_for_exit_or(new[-1])
+    reader.wait_for_exit_or(new)
     if reader.missing(new):
         reader.restart_after_failure("OffsetOutOfRangeError")
     reader.expect(new)
@@ -263,19 +264,31 @@ def test_consumers_of_all_libraries_skip_nothing_in_another_cluster(
         stack.enter_context(forwarded_addresses(primary, successor))
         new = send_new_records_and_resume(successor, readers, is_restarted=is_restarted)
         for reader in readers:
-            if reader.library == "sdk" and not is_restarted:
-                expect_sdk_to_follow_a_new_topic_id(reader, new)
+            reader.expect(new)
+            if reader.library == "sdk":
                 assert reader.printed().count("kept 0") == 1
-            else:
-                reader.expect(new)
         wait_for_commits(successor)
 
 
+@pytest.mark.hole("commit-after-restore")
+@pytest.mark.rules("51")
+def test_a_running_aiokafka_skips_nothing_if_the_backup_lacks_its_group(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        cluster = stack.enter_context(LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS))
+        create_topic(cluster)
+        with lost_seconds(cluster):
+            reader = stack.enter_context(closing(Reader(cluster, "aiokafka", tmp_path, "earliest")))
+            read_lost_records_and_pause(cluster, [reader])
+        reader.expect(send_new_records_and_resume(cluster, [reader], is_restarted=False))
+
+
 class AiokafkaSkipsError(Exception):
-    """aiokafka knows neither topic ids nor leader epochs, so it keeps its position in a topic that has no gap."""
+    """aiokafka knows no topic ids or leader epochs, so it keeps its position in a topic that was created again."""
 
 
-KNOWN_SKIP = pytest.mark.xfail(raises=AiokafkaSkipsError, strict=True, reason="a topic created again has no gap")
+KNOWN_SKIP = pytest.mark.xfail(
+    raises=AiokafkaSkipsError, strict=True, reason="a backup without topics leaves no note of the restore"
+)
 
 
 @pytest.mark.rules("51")
@@ -334,18 +347,19 @@ def register(cluster: LocalCluster, field: str, subject: str = "payments-value")
 
 
 @pytest.mark.rules("51")
-def test_a_restored_registry_gives_no_id_or_version_again() -> None:
+def test_a_restored_registry_gives_no_id_again_and_continues_the_versions() -> None:
     with LocalCluster(1, 1, combined=True, bucket=True, registry=True, settings=SETTINGS) as cluster:
         assert register(cluster, "kept") == (1, 1)
         with lost_seconds(cluster):
             assert register(cluster, "refund") == (2, 2)
-        assert min(register(cluster, "payment")) > 2
+        schema_id, version = register(cluster, "payment")
+        assert schema_id > 2 and version == 2
         schema_id, version = register(cluster, "parcel", "parcels-value")
         assert schema_id > 2 and version == 1
         assert register(cluster, "kept") == (1, 1)
 
 
-def test_a_standby_that_has_records_in_the_gap_of_its_restored_primary_stops() -> None:
+def test_a_standby_that_has_the_lost_records_of_its_restored_primary_stops() -> None:
     with ExitStack() as stack:
         primary = stack.enter_context(LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS))
         standby = stack.enter_context(LocalCluster(1, 1, combined=True))
@@ -361,7 +375,7 @@ def test_a_standby_that_has_records_in_the_gap_of_its_restored_primary_stops() -
 
 
 @pytest.mark.rules("51")
-def test_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> None:
+def test_a_forced_promotion_leaves_a_note_that_the_way_back_copies() -> None:
     with ExitStack() as stack:
         primary, standby = (stack.enter_context(LocalCluster(1, 1, combined=True)) for _ in range(2))
         admin = stack.enter_context(Admin(bootstrap_servers=primary.bootstrap_servers))
@@ -376,13 +390,8 @@ def test_a_forced_promotion_leaves_a_gap_that_the_way_back_copies() -> None:
         admin.delete_topics([TOPIC])
         migrate("copy", "--once", source=standby.kafka_bootstrap_servers, target=primary.bootstrap_servers)
         migrate("verify", source=standby.kafka_bootstrap_servers, target=primary.bootstrap_servers)
-        (gap,) = admin.describe_topics([TOPIC])[0].partitions[0].gaps
+        (restore,) = admin.describe_topics([TOPIC])[0].restores
+        assert restore.ends == (4,)
         groups = admin.describe_consumer_groups(["behind", "caught-up"])
         lags = {name: (lag.current_offset, lag.lag) for name in groups for lag in group_lag(admin, groups[name])}
-        assert lags == {"behind": (1, 5), "caught-up": (gap.stop, 2)}
-        parts = scan(TOPIC, raw=True, bootstrap_servers=primary.bootstrap_servers).split(2)
-        offsets = [part.reader().read_all()["_offset"].to_pylist() for part in parts]
-        assert offsets == [[0, 1, 2], [3, gap.stop, gap.stop + 1]]
-        for wanted, start in (("+5", gap.stop + 1), ("-3", 3)):
-            table = scan(TOPIC, offset=wanted, raw=True, bootstrap_servers=primary.bootstrap_servers)
-            assert table.ranges == {ORDERS: (start, gap.stop + 2)}
+        assert lags == {"behind": (1, 5), "caught-up": (4, 2)}

@@ -24,4 +24,5 @@ def handle(request: Any, context: RequestContext) -> Any:
             group_instance_id=get(request, "group_instance_id", None),
         )
     )
+    context.note_member_errors(request.group_id, request.generation_id, [error])
     return make(context.schema.HeartbeatResponse, throttle_time=NO_THROTTLE, error_code=error)

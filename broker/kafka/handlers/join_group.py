@@ -27,6 +27,8 @@ _SKIP_ASSIGNMENT_VERSION = 9
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds when the join phase of the rebalance is complete."""
     result = await context.groups.join(_request(request, context))
+    if not result.error:
+        context.lost_membership.note_join(request.group_id)
     return _response(result, context)
 
 

@@ -36,16 +36,18 @@ async def handle(request: Any, context: RequestContext) -> Any:
     unknown = ErrorCode.UNKNOWN_TOPIC_ID
     if None in names:  # the group comes first, as for all other topics
         unknown = context.rights.group_error(Operation.READ, request.group_id) or unknown
+    generation_id = get(request, "generation_id_or_member_epoch", NO_GENERATION)
     result = await context.groups.commit_offsets(
         OffsetCommitRequest(
             group_id=request.group_id,
-            generation_or_member_epoch=get(request, "generation_id_or_member_epoch", NO_GENERATION),
+            generation_or_member_epoch=context.lost_membership.generation_of_commit(request.group_id, generation_id),
             member_id=get(request, "member_id", UNKNOWN_MEMBER_ID),
             group_instance_id=get(request, "group_instance_id", None),
             offsets=await _offsets(request, names, context),
             understands_member_epochs=context.api_version >= _MEMBER_EPOCH_VERSION,
         )
     )
+    context.note_member_errors(request.group_id, generation_id, result.errors)
     errors = iter(result.errors)
     schema = context.schema
     return make(

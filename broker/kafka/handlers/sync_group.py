@@ -35,6 +35,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             assignments={assignment.member_id: bytes(assignment.assignment) for assignment in request.assignments},
         )
     )
+    context.note_member_errors(request.group_id, request.generation_id, [result.error])
     return _response(result, context)
 
 

@@ -25,6 +25,7 @@ SWITCHES: Final = {
         "ErrorCode.REBALANCE_IN_PROGRESS, member.member_id",
     ),
     "leader-epoch-0": ("return offset._replace(leader_epoch=None)", "return offset"),
+    "commit-after-restore": ("named_generation_id < 0 and group_id == self._group_id", "False"),
     "aliases-before-partitions": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "topic-of-alias": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
