@@ -48,6 +48,7 @@ _NOT_A_MEMBER: Final = frozenset(
         ErrorCode.FENCED_INSTANCE_ID,
         ErrorCode.STALE_MEMBER_EPOCH,
         ErrorCode.FENCED_MEMBER_EPOCH,
+        ErrorCode.INCONSISTENT_CLUSTER_ID,  # the consumer had its partitions in a cluster that was replaced
     }
 )
 _MISSING_RIGHT: Final = (
@@ -151,6 +152,7 @@ class Transactions:
         reads = member.reads if isinstance(member, MemberMetadata) else None
         if reads is not None:
             await self._take_over(reads)
+            given = reads.with_origins(given)
         if given or not manager.has_open:
             await self._send_offsets(given, member, reads)
 

@@ -116,6 +116,7 @@ class LeaderHint(_message.Message):
     HOST_FIELD_NUMBER: _builtins.int
     PORT_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
     leader_id: _builtins.int
     """-1: none"""
     leader_epoch: _builtins.int
@@ -124,6 +125,7 @@ class LeaderHint(_message.Message):
     port: _builtins.int
     topic_id: _builtins.bytes
     """of the topic that is meant"""
+    cluster_id: _builtins.str
     def __init__(
         self,
         *,
@@ -132,10 +134,11 @@ class LeaderHint(_message.Message):
         host: _builtins.str = ...,
         port: _builtins.int = ...,
         topic_id: _builtins.bytes = ...,
+        cluster_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "port", b"port", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "host", b"host", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "port", b"port", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2669,6 +2672,7 @@ class OffsetToCommit(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     METADATA_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
@@ -2677,6 +2681,8 @@ class OffsetToCommit(_message.Message):
     metadata: _builtins.str
     topic_id: _builtins.bytes
     """told: no other topic of that name is meant"""
+    cluster_id: _builtins.str
+    """if set, any other cluster refuses the offset with INCONSISTENT_CLUSTER_ID"""
     def __init__(
         self,
         *,
@@ -2686,10 +2692,11 @@ class OffsetToCommit(_message.Message):
         leader_epoch: _builtins.int = ...,
         metadata: _builtins.str = ...,
         topic_id: _builtins.bytes = ...,
+        cluster_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

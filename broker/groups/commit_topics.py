@@ -109,7 +109,9 @@ class CommitTopics:
         stale_partitions = []
         for offset in request.offsets:
             error = self.unknown(offset.topic, offset.partition, offset.topic_id)
-            if error is ErrorCode.NONE and self._is_of_deleted_topic(offset, request):
+            if offset.cluster_id not in (None, self._image().cluster_id):
+                error = ErrorCode.INCONSISTENT_CLUSTER_ID  # a restore may have given the offset to another record
+            elif error is ErrorCode.NONE and self._is_of_deleted_topic(offset, request):
                 error = stale_error
                 stale_partitions.append(f"{offset.topic}-{offset.partition}")
             errors.append(error)

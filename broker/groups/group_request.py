@@ -149,6 +149,7 @@ class OffsetToCommit(NamedTuple):
     topic_id: TopicId | None = None  # if given, the commit is for no other topic of that name
     commit_timestamp_ms: int | None = None  # None: now
     expire_timestamp_ms: int | None = None  # None: by offsets.retention.minutes
+    cluster_id: str | None = None  # if given, the commit is for no other cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -98,7 +98,10 @@ def leader_hint(
         return None
     state = topic_image.partitions[partition]
     hint = broker_pb2.LeaderHint(
-        leader_id=NONE_ID, leader_epoch=state.leader_epoch, topic_id=topic_image.topic_id.bytes
+        leader_id=NONE_ID,
+        leader_epoch=state.leader_epoch,
+        topic_id=topic_image.topic_id.bytes,
+        cluster_id=image.cluster_id,
     )
     if state.leader is None:
         return hint

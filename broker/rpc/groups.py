@@ -69,6 +69,7 @@ def _offset_commit(request: broker_pb2.OffsetCommitRequest) -> OffsetCommitReque
                 leader_epoch=None if offset.leader_epoch < 0 else LeaderEpoch(offset.leader_epoch),
                 metadata=offset.metadata,
                 topic_id=optional_topic_id(offset.topic_id),
+                cluster_id=offset.cluster_id or None,
             )
             for offset in request.offsets
         ),
@@ -78,9 +79,20 @@ def _offset_commit(request: broker_pb2.OffsetCommitRequest) -> OffsetCommitReque
 def _committed(request: broker_pb2.OffsetCommitRequest, result: OffsetCommitResult) -> broker_pb2.OffsetCommitResponse:
     return broker_pb2.OffsetCommitResponse(
         partitions=[
-            broker_pb2.CommittedPartition(topic=offset.topic, partition=offset.partition, error_code=error)
+            broker_pb2.CommittedPartition(
+                topic=offset.topic, partition=offset.partition, error_code=error, error_message=_commit_message(error)
+            )
             for offset, error in zip(request.offsets, result.errors, strict=True)
         ]
+    )
+
+
+def _commit_message(error: ErrorCode) -> str:
+    if error is not ErrorCode.INCONSISTENT_CLUSTER_ID:
+        return ""
+    return (
+        "the offset was read from a cluster that has since been restored or replaced, so it may now belong to another "
+        "record; poll again, and commit what the consumer returns from then on"
     )
 
 

@@ -216,7 +216,7 @@ class ConsumerBase:
 
     def _to_commit(self, group: ConsumerGroup, offsets: GivenOffsets | None) -> dict[TopicPartition, OffsetAndMetadata]:
         if offsets is not None:
-            return offsets_given(offsets)
+            return self._of_core().assignment.with_origins(offsets_given(offsets))
         if self._of_core().runs_service:
             return {}  # the positions are past records that the handler has not got yet
         self._of_core().callers.finish_all()  # or the next automatic commit could go back

@@ -51,6 +51,8 @@ class FetchedRecords:
     def has_data(self, only: Only = ()) -> bool:
         """Returns True if `take` may return records or raise an error."""
         with self._assignment.lock:
+            if self._assignment.successors:
+                return True
             return any(self._is_readable(position, only) for position in self._assignment.order.values())
 
     def take(self, caller: Caller, records_max: int, only: Only = (), reader: BatchReader | None = None) -> Polled:
@@ -162,6 +164,8 @@ class FetchedRecords:
         if reader is None:
             reader = CursorReader() if IS_COMPILED else CodecReader()
         with self._assignment.lock:
+            if self._assignment.successors:
+                self._fetch(self._assignment.follow_successors(may_reset=self._config.auto_offset_reset != "none"))
             to_fetch = self._ask_for(only)
             order = self._assignment.order
             # An ordinary poll makes no list, because it often needs only the first of many positions.

@@ -32,11 +32,12 @@ from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
-from ..structs import EARLIEST, LATEST, OffsetAndTimestamp
+from ..structs import EARLIEST, LATEST, OffsetAndTimestamp, TopicInfo
 from .assignment import Assignment
 from .config import ConsumerConfig
 from .fetch_stream import FetchStream
 from .offset_lookup import look_up_offsets
+from .origin import Origin
 from .positions import PartitionPosition
 
 logger = logging.getLogger(__name__)
@@ -160,8 +161,9 @@ class Fetcher:
     def _review(self, position: PartitionPosition, leader: Leader | None) -> bool:
         """Brings a position up to date with the metadata and the buffer. Returns True if it needs a new fetch."""
         topic = self._cluster.cache.topic(position.topic_partition.topic)
-        is_recreated = topic is not None and position.is_of_recreated_topic(topic.topic_id)
-        may_fetch = (self._has_room or position.is_awaited) and not position.paused and not is_recreated
+        is_replaced = topic is not None and not self._update_origin(position, topic)
+        is_recreated = topic is not None and not is_replaced and position.is_of_recreated_topic(topic.topic_id)
+        may_fetch = (self._has_room or position.is_awaited) and not (position.paused or is_replaced or is_recreated)
         if position.fetching is not None:
             if leader is not None and leader.broker_id != position.fetching:
                 position.fetching = None
@@ -174,6 +176,28 @@ class Fetcher:
             self._on_topic_recreated(position)
         self._assignment.offer(position)
         return may_fetch and position.wants_data
+
+    def _update_origin(self, position: PartitionPosition, topic: TopicInfo) -> bool:
+        """Notes which log a position reads. Returns False if its offset belongs to a cluster that was replaced."""
+        origin = position.origin
+        if origin is not None and origin.topic is topic:
+            return True
+        current = Origin(self._cluster.cache.cluster_id or "", topic)
+        if origin is None or origin.cluster_id == current.cluster_id:
+            position.origin = current
+            return True
+        if position.position is None:  # the offset that it waits for will come from the new cluster
+            position.follow(current, may_reset=True)
+            return True
+        goal = f"for the restore or the promotion of {topic.name!r}"
+        if topic.is_copy and not current.continues(origin):
+            self._cluster.waits.failed(goal, "another cluster has taken over, in which the topic is still a copy")
+            self._metadata.want()
+        elif position.error is None:
+            self._cluster.waits.ended(goal)
+            self._assignment.successors[position] = current
+            self._loop.call_soon(self._on_data)
+        return False
 
     def _wake_at(self, due_ms: int, now_ms: int) -> None:
         if self._timer is not None:
@@ -192,24 +216,16 @@ class Fetcher:
 
         The new topic is read from its first record, even with `auto_offset_reset="latest"`, because this consumer was
         there before it. Kafka's clients do the same when they notice that a log was truncated (KIP-320).
-
-        In another cluster, the topic may be a copy of the old one. A reset would then repeat all of its records.
         """
         logger.warning("topic_recreated partition=%s offset=%s", position.topic_partition, position.fetch_offset)
-        if self._cluster.cache.is_cluster_replaced:
-            reason = (
-                f"another cluster has taken over these addresses, and {position.topic_partition} has a new topic id. "
-                "Restart this consumer, so that it continues at its committed offsets"
-            )
-        elif self._config.auto_offset_reset not in _RESETS:
-            reason = (
-                f"the topic of {position.topic_partition} was deleted and created again, so offset "
-                f"{position.fetch_offset} is no longer valid, and auto_offset_reset is 'none'"
-            )
-        else:
+        self._assignment.remember(position)
+        if self._config.auto_offset_reset in _RESETS:
             position.seek(None, reset=EARLIEST)
             return
-        position.error = OffsetOutOfRangeError(reason)
+        position.error = OffsetOutOfRangeError(
+            f"the topic of {position.topic_partition} was deleted and created again, so offset "
+            f"{position.fetch_offset} is no longer valid, and auto_offset_reset is 'none'"
+        )
         position.replaced_topic_id = position.topic_id
         self._loop.call_soon(self._on_data)
 

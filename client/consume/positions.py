@@ -15,11 +15,12 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import UUID
 
-from ...proto.errors import CorruptRecordError, KafkaError
+from ...proto.errors import CorruptRecordError, KafkaError, OffsetOutOfRangeError
 from ...proto.identifiers import TopicPartition
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import RecordBatchHeader, batches
 from ..structs import ConsumerRecord
+from .origin import Origin
 
 _CHUNKS_MAX: Final = 2
 """One chunk to read, and the next one."""
@@ -93,6 +94,8 @@ class PartitionPosition:
         self.last_fetched_epoch: int | None = None
         self.topic_id: UUID | None = None  # the topic that data was fetched from since the last change of position
         self.replaced_topic_id: UUID | None = None  # an error has told the program that this topic is gone
+        self.origin: Origin | None = None  # the log that the offsets belong to, if known
+        self._needs_seek = False  # an error has told the program that the offsets are not valid in this cluster
         self.paused = False
         self.generation = 0
         self.moves = 0  # grows with each change of position other than reading
@@ -147,6 +150,9 @@ class PartitionPosition:
         # The offset of a record that was read belongs to the topic of that time, which may have been replaced.
         is_retry = offset is not None and self.position is not None and 0 < offset < self.position
         topic_id = self.topic_id if is_retry and self.topic_id != self.replaced_topic_id else None
+        if self._needs_seek or not offset:  # any other offset may be that of a record from a lost cluster
+            self.origin = None
+            self._needs_seek = False
         self.committed_offset = 0
         self._move(offset, reset, checkpoint)
         self.topic_id = topic_id
@@ -234,6 +240,47 @@ class PartitionPosition:
         self._move(None, None, self.checkpoint)
         self.sent_offset = sent_offset
         self.awaits_committed = True
+
+    def follow(self, successor: Origin, *, may_reset: bool) -> None:
+        """Continues in the cluster that has replaced that of `origin`, or sets `error` if the program must decide.
+
+        :param may_reset: whether the position may go back without an error
+        """
+        origin = self.origin
+        if origin is None or origin.cluster_id == successor.cluster_id:
+            return  # the program has called seek() in the meantime
+        if not successor.continues(origin):
+            if self.position is None:
+                self.checkpoint = None
+                self.origin = successor
+            else:
+                self._stop("has a new topic id. Restart this consumer, so that it continues at its committed offsets")
+            return
+        end_offset = successor.restored_end(origin, self.topic_partition.partition)
+        if end_offset is None:
+            self.origin = successor
+            return
+
+        if self.position is not None:
+            if self.position > end_offset and not may_reset:
+                self._stop(
+                    f"has lost its records from offset {end_offset} on. Because auto_offset_reset is 'none', you must "
+                    "seek there to read the new ones"
+                )
+                return
+            self._move(min(self.position, end_offset), None, self.checkpoint)
+        if self.checkpoint is not None:
+            self.checkpoint = Checkpoint(min(self.checkpoint.offset, end_offset), None)
+        self.committed_offset = 0
+        self._needs_seek = False
+        self.origin = successor
+
+    def _stop(self, reason: str) -> None:
+        self._move(self.position, None, self.checkpoint)
+        self._needs_seek = True
+        self.error = OffsetOutOfRangeError(
+            f"another cluster has taken over these addresses, and {self.topic_partition} {reason}"
+        )
 
     def is_of_recreated_topic(self, topic_id: UUID) -> bool:
         """Returns True if the next fetch would read from another topic with the same name."""

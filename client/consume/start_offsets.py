@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from uuid import UUID
+from typing import Final
 
 from ...proto.errors import KafkaError, NoOffsetForPartitionError
 from ...proto.identifiers import TopicPartition
@@ -19,17 +19,21 @@ from ..structs import EARLIEST, LATEST, OffsetAndTimestamp
 from .assignment import Assignment
 from .config import ConsumerConfig
 from .offset_lookup import look_up_offsets
+from .origin import Origin
 from .positions import PartitionPosition
 from .subscription import Subscription
 
 logger = logging.getLogger(__name__)
+
+_RESTORE_WARNING_MS: Final = 7 * 24 * 3600 * 1000
+"""By default, a group that stays away for longer loses its offsets even without a restore."""
 
 
 @dataclass(slots=True)
 class _TopicAtStart:
     """A topic at the time of the subscription. One that did not exist has no partitions."""
 
-    topic_id: UUID | None = None
+    origin: Origin | None = None
     partition_count: int = 0
     end_offsets: dict[int, int] = field(default_factory=dict)
 
@@ -56,8 +60,11 @@ class StartOffsets:
             position.seek(None, reset=EARLIEST)
         elif (end_offset := self._end_offset(partition)) is not None:
             position.seek(end_offset)
+            position.origin = self._topics[partition.topic].origin  # a restore since then may have lowered the end
+            self._warn_of_restore(partition, position.origin)
         else:
             position.seek(None, reset=LATEST)
+            self._warn_of_restore(partition, self._origin_of(partition.topic))
 
     def change(self, subscription: Subscription) -> None:
         """Sets a new subscription, and forgets the topics that it does not have."""
@@ -76,7 +83,7 @@ class StartOffsets:
             for name in names:
                 topic = self._cluster.cache.topic(name)
                 if topic is not None:
-                    self._topics.setdefault(name, _TopicAtStart(topic.topic_id, len(topic.partitions)))
+                    self._topics.setdefault(name, _TopicAtStart(self._origin_of(name), len(topic.partitions)))
                 else:
                     self._topics.setdefault(name, _TopicAtStart())
             self._is_complete = True
@@ -118,9 +125,30 @@ class StartOffsets:
         at_start = self._topics.get(partition.topic)
         if at_start is None:
             return self._is_complete
-        topic = self._cluster.cache.topic(partition.topic)
-        is_recreated = topic is not None and topic.topic_id != at_start.topic_id
+        current = self._origin_of(partition.topic)
+        is_recreated = current is not None and at_start.origin is not None and not current.continues(at_start.origin)
         return is_recreated or partition.partition >= at_start.partition_count
+
+    def _origin_of(self, name: str) -> Origin | None:
+        cache = self._cluster.cache
+        topic = cache.topic(name)
+        return None if topic is None else Origin(cache.cluster_id or "", topic)
+
+    def _warn_of_restore(self, partition: TopicPartition, origin: Origin | None) -> None:
+        """Warns a group that starts at the end of a restored topic. One that the backup lacked looks like a new one."""
+        if self._config.group_id is None or origin is None or not origin.topic.restores:
+            return
+        restore = origin.topic.restores[-1]
+        restored_end = restore.end_of(partition.partition)
+        is_recent = self._cluster.clock.wall_ms() - restore.time_ms < _RESTORE_WARNING_MS
+        if is_recent and self._end_offset(partition) != restored_end:
+            logger.warning(
+                "no_offset_after_restore group=%s partition=%s: the group starts at the end; if it existed before the "
+                "restore, move it to offset %d with `klamm groups reset-offsets`, or it misses the records since then",
+                self._config.group_id,
+                partition,
+                restored_end,
+            )
 
     def _end_offset(self, partition: TopicPartition) -> int | None:
         at_start = self._topics.get(partition.topic)

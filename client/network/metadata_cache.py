@@ -150,6 +150,8 @@ class MetadataCache:
         topic = self._topics.get(topic_partition.topic)
         if topic is None or hint.leader_id == NONE_ID or not 0 <= topic_partition.partition < len(topic.leaders):
             return False
+        if hint.cluster_id and hint.cluster_id != self.cluster_id:
+            return False  # a restored cluster keeps the topic's id, and only its metadata say what was lost
         if hint.topic_id and hint.topic_id != topic.info.topic_id.bytes:
             # The hint is for another topic with this name, usually a deleted one. Its epoch could be higher than ours
             # for a long time.

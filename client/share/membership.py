@@ -16,14 +16,19 @@ from typing import Final
 from ...proto import records_pb2 as pb
 from ...proto.errors import (
     BrokerNotAvailableError,
+    ErrorCode,
+    IllegalStateError,
     KafkaError,
     KafkaTimeoutError,
     NodeNotReadyError,
     UnknownServerError,
+    error_for,
 )
+from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
+from ..network.coordinator import CoordinatorClient
 from ..structs import BrokerAddress
 from .config import ShareConsumerConfig
 from .job_stream import JobStream
@@ -60,6 +65,7 @@ class Membership:
         self._keeper: asyncio.Task[None] | None = None
         self._logins: set[asyncio.Task[None]] = set()  # one for each stream
         self._has_left = False
+        self._cluster_id: str | None = None  # of the cluster in which it has joined last
 
     async def subscribe(self, topics: Sequence[str]) -> None:
         """Joins with these topics, and stays a member. After an error, an earlier subscription goes on.
@@ -197,16 +203,46 @@ class Membership:
 
     async def _join(self, subscription: pb.Subscription) -> JobStream:
         await self._cluster.refresh(subscription.topics)
+        cluster_id = self._cluster.cache.cluster_id
         address = self._choose(subscription)
+        if self._cluster_id not in (None, cluster_id):
+            await self._check_queue_was_kept(subscription)
         timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
         subscription.generation += 1
         own = pb.Subscription(resume_key=uuid.uuid4().hex)
         own.MergeFrom(subscription)  # one that resumes a stream has its key
         try:
-            return await JobStream.join(self._cluster.channels, address, own, timeout_ms)
+            stream = await JobStream.join(self._cluster.channels, address, own, timeout_ms)
         except KafkaError:
             self._failed.add(address)
             raise
+        self._cluster_id = cluster_id
+        return stream
+
+    async def _check_queue_was_kept(self, subscription: pb.Subscription) -> None:
+        """Checks that a cluster which has replaced the former one knows how far the group has come (rule 51).
+
+        A join would otherwise create the group without its settings, and skip the jobs that are waiting. It would
+        also keep a restore that is still running from storing the group's progress.
+
+        :raises IllegalStateError: the cluster lacks the group, or its progress in one of the topics
+        """
+        request = DescribeShareGroupOffsetsRequest(group_id=subscription.group, all_partitions=True)
+        coordinator = CoordinatorClient(self._cluster, subscription.group)
+        try:
+            response = await coordinator.call("DescribeShareGroupOffsets", request, _JOIN_MS_MAX)
+        finally:
+            await coordinator.close()
+        if response.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
+            raise error_for(response.error_code, response.error_message)
+
+        kept_topics = {partition.topic for partition in response.partitions}
+        existing_topics = set(filter(self._cluster.cache.topic, subscription.topics))
+        if not kept_topics or not kept_topics.issuperset(existing_topics):
+            raise IllegalStateError(
+                f"another cluster has taken over, and lacks the progress of the queue {subscription.group!r}; when the "
+                "restore has finished, run `klamm queues setup` again, and restart this worker"
+            )
 
     def _choose(self, subscription: pb.Subscription) -> BrokerAddress:
         """Returns a random leader, so that members spread as partitions do, or any broker if all leaders failed."""

@@ -174,9 +174,9 @@ class GroupMember:
         await asyncio.wait([self._start(self._prepared(lost))])
 
     async def _prepared(self, lost: bool) -> None:
-        if self._topics.pattern is not None:
+        if lost or self._topics.pattern is not None:
             # All members notice a new topic sooner or later. Updating the metadata now makes this cost only one
-            # rebalance.
+            # rebalance. A member that was lost may be in a restored cluster, to which its next offsets belong.
             await self._topics.refresh()
         self._act(self._machine.prepared(lost=lost))
 

@@ -19,11 +19,12 @@ Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
 
 class ConsumedOffset(OffsetAndMetadata):
-    """The offset after the last returned record, with the id of its topic, as the name may belong to a new topic at the
-    time of the commit.
+    """The offset after the last returned record, with the ids of its topic and its cluster, because either may have
+    been replaced by the time of the commit.
     """
 
     topic_id: UUID | None = None
+    cluster_id = ""
 
     @classmethod
     def of(cls, position: PartitionPosition) -> Self:
@@ -36,6 +37,14 @@ class ConsumedOffset(OffsetAndMetadata):
         """Returns an offset in the log that a position reads."""
         consumed = cls(offset, "", leader_epoch)
         consumed.topic_id = position.topic_id
+        consumed.cluster_id = "" if position.origin is None else position.origin.cluster_id
+        return consumed
+
+    def in_same_log(self, given: OffsetAndMetadata) -> ConsumedOffset:
+        """Returns another offset with the ids of this one."""
+        consumed = ConsumedOffset(*given)
+        consumed.topic_id = self.topic_id
+        consumed.cluster_id = self.cluster_id
         return consumed
 
     def __repr__(self) -> str:
@@ -110,6 +119,7 @@ def offsets_to_commit(offsets: Offsets) -> list[pb.OffsetToCommit]:
             leader_epoch=NONE_ID if entry.leader_epoch is None else entry.leader_epoch,
             metadata=entry.metadata,
             topic_id=entry.topic_id.bytes if isinstance(entry, ConsumedOffset) and entry.topic_id is not None else b"",
+            cluster_id=entry.cluster_id if isinstance(entry, ConsumedOffset) else "",
         )
         for (topic, partition), entry in offsets.items()
     ]

@@ -151,7 +151,7 @@ class GroupOffsets:
 
         The returned task need not be awaited. Its callback runs in the user's thread. The task fails with:
 
-        :raises CommitFailedError: the consumer is not a member of the current generation
+        :raises CommitFailedError: the consumer is not a member of the current generation, or the cluster was replaced
         :raises KafkaTimeoutError: no coordinator responded in time; the offsets may or may not have been committed
         :raises UnknownTopicOrPartitionError: a topic was deleted or created again; the offsets of all others were
             committed
@@ -287,6 +287,8 @@ class GroupOffsets:
                 raise CommitDuringRebalanceError(where)
             if code in _NOT_OF_THE_GENERATION:
                 self._on_refused(member, code)
+                raise CommitFailedError(where)
+            if code is ErrorCode.INCONSISTENT_CLUSTER_ID:
                 raise CommitFailedError(where)
             if code is ErrorCode.FENCED_INSTANCE_ID:
                 self._on_refused(member, code)

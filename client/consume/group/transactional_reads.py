@@ -66,6 +66,10 @@ class TransactionalReads:
                 if position.is_uncommitted
             }
 
+    def with_origins(self, offsets: Offsets) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Ties offsets that the program has passed to their logs; see `Assignment.with_origins`."""
+        return self._assignment.with_origins(offsets)
+
     def group_metadata(self) -> ConsumerGroupMetadata:
         """Returns the current membership.
 

@@ -206,6 +206,8 @@ def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
 def _filled(message: Message, random: Random, text: str) -> Message:
     """Sets every field, and optional ones now and then: texts to this one, lists to one element."""
     for field in message.DESCRIPTOR.fields:
+        if field.name == "cluster_id":
+            continue  # a request for another cluster is refused whatever its topic is
         if field.containing_oneof is not None and message.WhichOneof(field.containing_oneof.name):
             continue
         if field.containing_oneof is not None and len(field.containing_oneof.fields) == 1 and random.random() < 0.5:

@@ -11,7 +11,7 @@ from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.groups.share_request import ShareHeartbeatRequest
 from klamm.broker.tiering.restored_groups import RestoredGroups
 from klamm.cluster.records import CONFIG_RESOURCE_TOPIC, config_record
-from klamm.proto.offset_gaps import RESTORES, id_floor, id_floor_at, offset_after_gap, with_gap
+from klamm.proto.restores import RESTORES, Restore, id_floor, with_restore
 
 Join = Callable[[CoordinatorUnderTest], Awaitable[int]]
 """Joins the group `g`, and returns the member's epoch."""
@@ -35,10 +35,10 @@ async def streams(test: CoordinatorUnderTest) -> int:
     return (await test.coordinator.streams_group_heartbeat(streams_groups.join_request("m"))).member_epoch
 
 
-async def list_gap(test: CoordinatorUnderTest, end: int) -> None:
-    test.on_command = lambda: list_gap(test, end)  # a refresh of the metadata must not drop the setting
+async def note_restore(test: CoordinatorUnderTest, time_ms: int) -> None:
+    test.on_command = lambda: note_restore(test, time_ms)  # a refresh of the metadata must not drop the setting
     old = test.image
-    setting = config_record(CONFIG_RESOURCE_TOPIC, "t", RESTORES, with_gap("", [0], end))
+    setting = config_record(CONFIG_RESOURCE_TOPIC, "t", RESTORES, with_restore("", Restore(time_ms, (0,))))
     test.image = old.replay([setting], old.end_offset)
     await test.coordinator.on_metadata(old, test.image)
 
@@ -65,9 +65,9 @@ def test_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_backup: b
                 assert 0 < await join(test) < 10
                 await restore_log(test)
                 assert [group.member_count for group in test.coordinator.groups()] == [0]
-            gap_end = offset_after_gap(0, test.clock.wall_ms())
-            await list_gap(test, gap_end)
-            assert await join(test) > id_floor(gap_end)
+            restored_ms = test.clock.wall_ms()
+            await note_restore(test, restored_ms)
+            assert await join(test) > id_floor(restored_ms)
 
     run_virtual(main)
 
@@ -75,7 +75,7 @@ def test_no_member_gets_an_epoch_of_the_lost_history(join: Join, is_in_backup: b
 def test_a_wrong_setting_cannot_use_up_the_epochs() -> None:
     async def main(loop: VirtualLoop) -> None:
         async with CoordinatorUnderTest(loop, topics=TOPICS) as test:
-            await list_gap(test, 2**62)
-            assert await classic(test) <= id_floor_at(test.clock.wall_ms()) + 1
+            await note_restore(test, 10**13)
+            assert await classic(test) <= id_floor(test.clock.wall_ms()) + 1
 
     run_virtual(main)

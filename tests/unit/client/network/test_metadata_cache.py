@@ -66,6 +66,13 @@ def test_kip_951_a_hint_counts_only_with_a_newer_epoch() -> None:
     assert (cache.leader_of(ORDERS), cache.address_of(2)) == (Leader(2, 4), BrokerAddress("n", 7))
 
 
+def test_a_hint_of_another_cluster_is_ignored() -> None:
+    cache = MetadataCache()
+    cache.update(response(5, leader=1, epoch=3), asked=["orders"])
+    assert not cache.note_leader(ORDERS, LeaderHint(leader_id=2, leader_epoch=4, cluster_id="restored"))
+    assert cache.note_leader(ORDERS, LeaderHint(leader_id=2, leader_epoch=4, cluster_id=cache.cluster_id or ""))
+
+
 def test_metadata_behind_a_hint_does_not_undo_it() -> None:
     cache = MetadataCache()
     cache.update(response(5, leader=1, epoch=3), asked=["orders"])

@@ -54,6 +54,8 @@ ELSEWHERE = DescribedGroup("far", ErrorCode.NOT_COORDINATOR)
 class Groups:
     """Records the requests that it gets, and returns a prepared answer."""
 
+    epoch_floor = SimpleNamespace(current=lambda: 0)
+
     def __init__(self, response: Any) -> None:
         self.response = response
         self.asked: Any = None

@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -38,6 +39,8 @@ NO_ID = uuid.UUID(int=12345)
 
 class Groups:
     """Records the requests that it gets, and returns prepared answers."""
+
+    epoch_floor = SimpleNamespace(current=lambda: 0)
 
     def __init__(self, **responses: Any) -> None:
         self.responses = responses
