@@ -101,7 +101,7 @@ def leader_hint(
         leader_id=NONE_ID,
         leader_epoch=state.leader_epoch,
         topic_id=topic_image.topic_id.bytes,
-        cluster_id=image.cluster_id,
+        cluster_id=image.cluster_id or "",
     )
     if state.leader is None:
         return hint
