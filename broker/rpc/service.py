@@ -79,6 +79,7 @@ _LEAVING_SECONDS: Final = 2.0
 """For a client to leave a stream by itself. If the broker ends it while the client writes, responses can get lost."""
 _ALLOWED_ACKS: Final = (-1, 0, 1)
 
+_OpenStream = ProduceStream | ServedFetchStream
 Append = Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]]
 
 
@@ -159,7 +160,7 @@ class BrokerService(
         self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()
-        self._streams: dict[ProduceStream | ServedFetchStream, None] = {}  # a shutdown ends the oldest first
+        self._streams: dict[_OpenStream, None] = {}  # a shutdown ends the oldest first
         # Once set, new fetch streams end at once: consumers reopen theirs, which would hold up the shutdown. Nothing
         # waits for it; it is an event so that the services of all listeners can share it.
         self._stopping = asyncio.Event()
@@ -235,9 +236,7 @@ class BrokerService(
             await asyncio.sleep(_LEAVING_SECONDS)
 
     @contextmanager
-    def _serving(
-        self, stream: ProduceStream | ServedFetchStream, reader: asyncio.Task[None], context: Context
-    ) -> Iterator[None]:
+    def _serving(self, stream: _OpenStream, reader: asyncio.Task[None], context: Context) -> Iterator[None]:
         """Registers a stream for the broker's shutdown, and closes it and its reader when the call ends."""
 
         def close(_: object = None) -> None:
