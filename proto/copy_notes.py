@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Final
 
+from .access_control import Operation, ResourceType
+
 NOTES: Final = "klamm-migrate"
 """The group with the notes. The names of the copier's other groups begin with this, too."""
 LAG_MS_MAX: Final = 60_000
@@ -37,7 +39,7 @@ class Note:
 
     @classmethod
     def decode(cls, text: str) -> Note:
-        """Reads a note. Any other text gives an empty one, because anybody may have committed for the group."""
+        """Reads a note. Any other text gives an empty one, because other programs can commit for the group."""
         note = cls()
         try:
             stored = json.loads(text)
@@ -60,6 +62,15 @@ class Note:
 
     def has_copier(self, now_ms: int) -> bool:
         return now_ms - self.copier_ms < _SILENCE_MS_MAX
+
+
+def changes_copier_state(operation: Operation, resource_type: ResourceType, name: str) -> bool:
+    """Returns True if the operation can change one of the copier's groups, and so needs Alter on the cluster too.
+
+    The copier deletes ACLs by what these groups say, and many ordinary consumers have Read on all groups.
+    """
+    is_copier_group = resource_type is ResourceType.GROUP and name.startswith(NOTES)
+    return is_copier_group and operation not in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS)
 
 
 def lag_ms(notes: Sequence[Note], now_ms: int) -> int | None:

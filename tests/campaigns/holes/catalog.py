@@ -222,6 +222,7 @@ OF_KLAMM: Final = (
         "False",
     ),
     Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),
+    Hole("57-copier-state", "proto/copy_notes.py", "name.startswith(NOTES)", "False"),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

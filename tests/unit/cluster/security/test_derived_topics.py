@@ -9,7 +9,14 @@ from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.group_settings import DEAD_LETTER_TOPIC, QUEUE_TOPICS
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_TOPIC, access_control_record, config_record
-from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from klamm.cluster.security.acls import (
+    CLUSTER_NAME,
+    AccessControlEntry,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceType,
+)
 from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.command_rights import missing_right
 from klamm.cluster.topic_config import DEAD_LETTER_ENABLE
@@ -32,10 +39,11 @@ class Cluster:
         )
         for topic, permission in ((allowed, Permission.ALLOW), (denied, Permission.DENY)):
             if topic:
-                entry = AccessControlEntry(
-                    ResourceType.TOPIC, PatternType.LITERAL, topic, ANN.principal, "*", Operation.ALL, permission
-                )
-                self._apply(access_control_record(entry, removed=False))
+                self.add_acl(ResourceType.TOPIC, topic, Operation.ALL, permission)
+
+    def add_acl(self, kind: ResourceType, name: str, operation: Operation, permission: Permission) -> None:
+        entry = AccessControlEntry(kind, PatternType.LITERAL, name, ANN.principal, "*", operation, permission)
+        self._apply(access_control_record(entry, removed=False))
 
     def _apply(self, record: MetadataRecord) -> None:
         self.image = self.image.replay([record], MetadataOffset(self.image.end_offset + 1))
@@ -90,3 +98,20 @@ def test_a_deny_of_read_on_a_topic_covers_its_dead_letters(group: str, topics: s
     assert cluster.rights("dlq.all") == EVERYTHING
     cluster.configure(group, DEAD_LETTER_TOPIC, "dlq.all", CONFIG_RESOURCE_GROUP)
     assert cluster.rights("dlq.all") == EVERYTHING - {Operation.READ}
+
+
+@pytest.mark.hole("57-copier-state")
+@pytest.mark.parametrize("group", ["klamm-migrate", "klamm-migrate-ledger-0", "klamm-migrate-promoted"])
+@pytest.mark.parametrize("operation", [Operation.READ, Operation.DELETE, Operation.ALTER_CONFIGS])
+def test_changing_the_groups_of_the_copier_needs_alter_on_the_cluster(group: str, operation: Operation) -> None:
+    cluster = Cluster()
+    allows = cluster.authorizer.allows
+    cluster.add_acl(ResourceType.GROUP, "*", Operation.ALL, Permission.ALLOW)
+    assert allows(ANN, operation, ResourceType.GROUP, "billing")
+    assert allows(ANN, Operation.DESCRIBE, ResourceType.GROUP, group)
+    assert not allows(ANN, operation, ResourceType.GROUP, group)
+
+    cluster.add_acl(ResourceType.CLUSTER, CLUSTER_NAME, Operation.ALTER, Permission.ALLOW)
+    assert allows(ANN, operation, ResourceType.GROUP, group)
+    cluster.add_acl(ResourceType.GROUP, group, operation, Permission.DENY)
+    assert not allows(ANN, operation, ResourceType.GROUP, group)
