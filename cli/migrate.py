@@ -219,8 +219,7 @@ def status(
             say(warnings)
     if not statuses:
         fail("there are no copies. To make some, run: klamm migrate copy --from HOST:PORT")
-    of_topics = [f"{topic.name}: {topic.problem}" for topic in statuses if topic.problem]
-    _fail_for("the copy needs attention:", [*of_topics, *sorted({topic.copier_problems for topic in statuses} - {""})])
+    _fail_for("the copy needs attention:", overview.problems_of(statuses))
 
 
 @commands.command()

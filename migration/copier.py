@@ -66,6 +66,7 @@ class Copier:
         self._on_progress = on_progress
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._topic_problems: dict[str, str] = {}
+        self._noted_topics: set[str] = set()  # those whose own notes have their problem
         self._promoted: dict[TopicPartition, int] = {}
         self._upkeep = Upkeep(migration, self._reports, overwrites=overwrites)
         self._upkeep_at = 0.0
@@ -248,7 +249,7 @@ class Copier:
         self._topic_problems = problems
         if problems:
             wait([self._background[self._write_notes]])  # or older notes could replace these
-            self._note_topic_problems(problems)
+            self._noted_topics = self._note_topic_problems(problems)
 
     def _copies_of(self, pairs: list[Pair]) -> dict[TopicPartition, PartitionCopy]:
         """Returns a copy for each partition of these topics. Those that are already running are kept."""
@@ -305,6 +306,7 @@ class Copier:
         target = self._migration.target
         problems = dict(self.problems)  # other threads change them
         with_own_note = {f"topic {name.topic}" for name in copies}
+        with_own_note |= {f"topic {topic}" for topic in self._noted_topics}
         others = "; ".join(f"{what}: {problem}" for what, problem in problems.items() if what not in with_own_note)
         warnings = " ".join(warning for listed in list(self._reports.warnings.values()) for warning in listed)
 
@@ -322,8 +324,11 @@ class Copier:
         with suppress(KafkaError):  # the topic was deleted
             target.commit(PROMOTIONS, self._promoted)
 
-    def _note_topic_problems(self, problems: Mapping[str, str]) -> None:
-        """Adds these problems to the notes of their copies, for the commands that cannot ask the source."""
+    def _note_topic_problems(self, problems: Mapping[str, str]) -> set[str]:
+        """Adds these problems to the notes of their copies, for the commands that cannot ask the source.
+
+        Returns the topics that have such notes.
+        """
         target = self._migration.target
         notes = {}
         for name, commit in target.admin.list_consumer_group_offsets(NOTES).items():
@@ -331,3 +336,4 @@ class Copier:
                 note = replace(Note.decode(commit.metadata), topic_problem=problems[name.topic], copier_ms=0)
                 notes[name] = OffsetAndMetadata(commit.offset, note.encode())
         target.commit(NOTES, notes)
+        return {name.topic for name in notes}

@@ -3,6 +3,9 @@
 A group's offset says that records are done, and so does the start of a log, from which a delayed record has moved on.
 The results may be in any partition. So the copier reads offsets and starts first, and then the ends of all partitions.
 Together they are a *cut*. Its offsets and starts are applied when every copy has reached its end.
+
+A topic that was recreated at the source is left out, because that is routine, and its copy never continues without an
+operator. Only the groups that are known to use it wait.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
+from ..cluster.delay_topics import target_name
 from ..proto.delays import BINDING, LADDER_SUFFIX
 from ..proto.identifiers import TopicPartition
 from .groups import GroupCopy, GroupOffsets
@@ -33,12 +37,14 @@ class _Cut:
     undecided: Collection[int] = ()  # producers whose open transactions cannot have committed any of the offsets
     blocked_by: int | None = None  # a producer whose marker is missing in a copy that has caught up
     incomplete: set[str] = field(default_factory=set)  # topics whose copies will not get all that is needed
+    recreated: set[str] = field(default_factory=set)  # an inbox or a ladder also counts for its topic
+    held_groups: set[str] = field(default_factory=set)  # they use a recreated topic, and are not in `offsets`
 
 
 class Cuts:
     """Takes one cut at a time, and applies it when its records have arrived. Not for several threads.
 
-    `obstacle` says why the groups did not get the offsets of the last cut.
+    `obstacle` says why groups did not get the offsets of the last cut.
     """
 
     def __init__(self, migration: Migration, groups: GroupCopy) -> None:
@@ -64,6 +70,13 @@ class Cuts:
         followed = {name: copy for name, copy in copies.items() if name.topic in expected and name.topic not in stopped}
         offsets = self._groups.take_back(reading, followed.keys())
 
+        delay_topics = {name for name, topic in expected.items() if topic.settings.get(BINDING)}
+        recreated = {pair.name for pair in pairs if pair.is_recreated}
+        incomplete = (stopped & expected.keys()) - recreated
+        recreated |= {target_name(name) for name in recreated & delay_topics}
+        held_groups = self._groups.users_of(recreated, reading) & {group.name for group in offsets}
+        offsets = {group: commits for group, commits in offsets.items() if group.name not in held_groups}
+
         partitions = {
             TopicPartition(name, number)
             for name, topic in expected.items()
@@ -75,8 +88,10 @@ class Cuts:
             return
 
         cut = _Cut(time_ms, followed, offsets, source.patiently(lambda: source.starts(partitions)))
-        cut.delay_topics = {name for name, topic in expected.items() if topic.settings.get(BINDING)}
-        cut.incomplete = stopped & expected.keys()
+        cut.delay_topics = delay_topics
+        cut.incomplete = incomplete
+        cut.recreated = recreated
+        cut.held_groups = held_groups
         cut.undecided = source.patiently(source.undecided_producers)
         self._read_ends(cut, cut.starts)
         self._cut = cut
@@ -162,14 +177,16 @@ class Cuts:
             self.obstacle = f"they wait, because their results may be missing in {', '.join(sorted(cut.incomplete))}"
         else:
             self._groups.advance(cut.offsets, {name: copy.end for name, copy in copies.items()})
-            self.obstacle = ""
+            held = ", ".join(sorted(cut.held_groups))
+            self.obstacle = f"those that use a recreated topic wait ({held})" if held else ""
             for copy in copies.values():
                 copy.note.cut_ms = cut.time_ms
 
+        lacking = cut.incomplete | cut.recreated
         starts: dict[TopicPartition | tuple[str, int], int] = {}
         for name, copy in copies.items():
             main_topic = name.topic.rpartition(".")[0]
-            is_held = name.topic in cut.delay_topics and cut.incomplete & {main_topic, main_topic + LADDER_SUFFIX}
+            is_held = name.topic in cut.delay_topics and lacking & {main_topic, main_topic + LADDER_SUFFIX}
             if not is_held and not copy.note.stopped and copy.start < cut.starts[name] <= copy.reached:
                 starts[name] = cut.starts[name]
         for name, start in admin.delete_records(starts).items():

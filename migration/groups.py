@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from ..client.queue_settings import DEAD_LETTER_TOPIC
 from ..client.structs import OffsetAndMetadata
 from ..proto.copy_notes import NOTES
 from ..proto.errors import GroupSubscribedToTopicError, KafkaError, NonEmptyGroupError
@@ -65,6 +66,20 @@ class GroupCopy:
         groups = source_groups(self._migration, topics)
         theirs = {Group(group.name, group.is_share_group): group.offsets for group in groups}
         return Reading(theirs, ours)
+
+    def users_of(self, topics: Collection[str], reading: Reading) -> set[str]:
+        """Returns the groups that have offsets in these topics on either side, or send their dead letters there."""
+        if not topics:
+            return set()
+        users = {group.name for group in source_groups(self._migration, topics)}
+        for group, offsets in reading.ours.items():
+            if any(partition.topic in topics for partition in offsets):
+                users.add(group.name)
+        source = self._migration.source
+        for name, settings in source.patiently(source.group_settings).items():
+            if settings.get(DEAD_LETTER_TOPIC) in topics:
+                users.add(name)
+        return users
 
     def take_back(self, reading: Reading, partitions: Collection[TopicPartition]) -> GroupOffsets:
         """Rewinds and deletes offsets in these partitions as the source has. Returns those that must move forward."""

@@ -217,6 +217,16 @@ def status_without_source(target: Target, chosen: Selection, lag_ms_max: int = L
     return _statuses(target, pairs, source_bounds={}, lag_ms_max=lag_ms_max)
 
 
+def problems_of(statuses: Sequence[TopicStatus]) -> list[str]:
+    """Returns one line for each problem. Topics that are only behind come last, because they may wait for others."""
+    topics_by_problem: dict[str, list[str]] = {}
+    for topic in sorted(statuses, key=lambda topic: topic.state == "behind"):
+        if topic.problem:
+            topics_by_problem.setdefault(topic.problem, []).append(topic.name)
+    lines = [f"{', '.join(names)}: {problem}" for problem, names in topics_by_problem.items()]
+    return lines + sorted({topic.copier_problems for topic in statuses} - {""})
+
+
 def _statuses(
     target: Target, pairs: Sequence[Pair], source_bounds: Mapping[TopicPartition, Bounds], lag_ms_max: int
 ) -> list[TopicStatus]:

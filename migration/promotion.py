@@ -106,6 +106,7 @@ def _noted_warnings(target: Target, copies: Mapping[str, TargetTopic]) -> Iterat
         if reason := next(filter(None, (note.topic_problem or note.stopped for note in notes)), ""):
             without_advice = reason.partition(". ")[0]
             yield f"Check {name} before you use it, or delete it. Its copy had stopped: {without_advice}."
+            yield f"If a program writes to {name}, rewind its group, which may be ahead of its results."
         elif behind_ms is None:
             yield f"The copy {name} is not known to have caught up with the source."
         elif behind_ms > LAG_MS_MAX and not topic.is_for_delays:

@@ -109,6 +109,14 @@ class Pair(NamedTuple):
         return self.target is not None and not self.target.copy_of and not self.is_promoted
 
     @property
+    def is_recreated(self) -> bool:
+        """True if the copy has stopped because the source has a new topic with this name."""
+        if not self.problem or self.target is None or self.source is None or self.source.error:
+            return False
+        origin = source_of(self.target.copy_of)
+        return origin is not None and origin.topic_id != str(self.source.topic_id)
+
+    @property
     def lacks_something(self) -> bool:
         """True if Klamm must still get the topic, a setting or a partition."""
         if self.source is None or self.problem or self.is_promoted:
@@ -208,7 +216,7 @@ def pair_of(
     if pair.is_promoted:
         return pair
     if source is None:
-        way_out = f"Delete the copy, or keep it with `klamm migrate promote --force {name}`"
+        way_out = f"Delete the copy. To keep its records, first run `klamm backup DIRECTORY --topic {name}`"
         return pair._replace(problem=f"the source no longer has it, or hides it from this user. {way_out}")
     if source.error:
         return pair._replace(problem=source.error)

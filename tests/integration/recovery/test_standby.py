@@ -17,7 +17,8 @@ from harness.record_batches import record_batch
 from harness.samples import run_shell, sample
 from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, ClientQuota, ConfigResource, NewTopic, OffsetAndMetadata, Producer, TopicPartition
-from klamm.client.queue_settings import ATTEMPTS
+from klamm.client.queue_settings import ATTEMPTS, DEAD_LETTER_TOPIC
+from klamm.cluster.topic_config import DEAD_LETTER_ENABLE
 from klamm.deploy.local import LocalCluster
 from klamm.kafka_client.client_settings import ClientSettings
 from klamm.migration.overview import plan
@@ -210,8 +211,8 @@ def test_another_cluster_is_not_followed(primary: Site, standby: Site) -> None:
 def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site, standby: Site) -> None:
     primary.kafka.create("drafts")
     standby.migrate("copy --once", primary)
-    primary.admin.delete_topics(["invoices", "drafts"])
-    primary.kafka.create("invoices")
+    primary.admin.delete_topics(["drafts"])
+    standby.admin.create_partitions({"invoices": 2})
     primary.bill(b"new")
     primary.admin.alter_consumer_group_offsets("billing", {ORDERS: 6})
     standby.migrate("copy --once", primary, exit_code=1)
@@ -219,6 +220,45 @@ def test_groups_wait_for_a_stopped_topic_and_a_promotion_names_it(primary: Site,
     warnings = " ".join(json.loads(standby.migrate("promote --force * --json"))["warnings"])
     assert "Check invoices" in warnings
     assert "Check drafts" in warnings
+
+
+@pytest.mark.rules("50")
+def test_a_recreated_topic_holds_back_only_the_groups_that_use_it(primary: Site, standby: Site) -> None:
+    recreated = TopicPartition("dlq.orders", 0)
+    primary.kafka.create(recreated.topic, settings={DEAD_LETTER_ENABLE: "true"})
+    primary.kafka.write(recreated.topic, [(None, b"old")])
+    primary.admin.alter_consumer_group_offsets("old-reader", {ORDERS: 1, recreated: 1})
+    primary.admin.alter_consumer_group_offsets("new-reader", {ORDERS: 1})
+    primary.admin.alter_share_group_offsets("packing", {ORDERS: 1})
+    primary.admin.alter_configs([ConfigResource("GROUP", "packing", {DEAD_LETTER_TOPIC: recreated.topic})])
+    standby.migrate("copy --once", primary)
+
+    primary.admin.delete_topics([recreated.topic])
+    primary.kafka.create(recreated.topic, settings={DEAD_LETTER_ENABLE: "true"})
+    primary.admin.alter_consumer_group_offsets("new-reader", {recreated: 0})
+    for group in ("billing", "old-reader", "new-reader"):
+        primary.admin.alter_consumer_group_offsets(group, {ORDERS: 6})
+    for queue in ("mails", "packing"):
+        primary.admin.alter_share_group_offsets(queue, {ORDERS: 6})
+    assert "new-reader, old-reader, packing" in standby.migrate("copy --once", primary, exit_code=1)
+    assert standby.values(recreated.topic) == [b"old"]
+
+    with closing(Target(standby.cluster.bootstrap_servers)) as target:
+        positions = {group.name: offsets[ORDERS] for group, offsets in target.group_offsets().items()}
+        assert positions == {"billing": 6, "mails": 6, "old-reader": 1, "new-reader": 1, "packing": 1}
+        standby.migrate(f"copy --once --again {recreated.topic}", primary)
+        assert {offsets[ORDERS] for offsets in target.group_offsets().values()} == {6}
+
+
+def test_the_problem_of_a_deleted_topic_is_only_its_own(primary: Site, standby: Site, tmp_path: Path) -> None:
+    standby.migrate("copy --once", primary)
+    primary.admin.delete_topics(["invoices"])
+    standby.migrate("copy --once", primary, exit_code=1)
+    advice = standby.migrate("status --topic invoices", exit_code=1).split("`")[1]
+    run_shell(advice, tmp_path, standby.variables)
+    assert standby.admin.describe_topics(["invoices"])[0].is_copy  # a promotion would freeze the rights
+
+    assert "invoices" not in standby.migrate("promote --force orders")
 
 
 @pytest.mark.rules("50")
