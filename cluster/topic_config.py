@@ -19,7 +19,7 @@ from textwrap import shorten
 from typing import Final, cast
 
 from ..proto.copies import COPY_OF, TOPIC_IDS
-from ..proto.delays import BINDING
+from ..proto.delays import BINDING, PAUSED
 from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ..proto.restores import RESTORES, SETTING_LENGTH_MAX, check_setting
@@ -151,6 +151,13 @@ class TopicConfig:
         "`klamm migrate promote` does.",
     )
     """It is empty unless the topic is a read-only copy."""
+    klamm_delays_paused: bool = _topic_setting(
+        PAUSED,
+        BOOLEAN,
+        default=False,
+        doc="Whether the topic's delayed records wait even when they are due, which `klamm status` reports as a "
+        "problem. `klamm migrate promote` sets it at the source, so that only the new cluster delivers them.",
+    )
     klamm_topic_ids: str = _topic_setting(
         TOPIC_IDS,
         PRINTABLE_TEXT,
@@ -559,7 +566,7 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     if near := get_close_matches(shown, names, n=1, cutoff=0.6):
         help_text = f"did you mean {near[0]}?"
     else:
-        usual = [name for name in names if name not in TIERING_KEYS and name not in (TOPIC_IDS, RESTORES)]
+        usual = [name for name in names if name not in TIERING_KEYS and name not in (PAUSED, TOPIC_IDS, RESTORES)]
         # Without a limit, the message would grow with each new setting.
         help_text = shorten(f"known keys are {', '.join(usual)}", width=600, placeholder=" and others")
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

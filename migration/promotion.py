@@ -15,6 +15,7 @@ from ..proto.errors import IllegalStateError
 from ..proto.identifiers import NONE_ID
 from ..proto.restores import RESTORES, Restore, with_restore
 from .copier import Copier
+from .delay_pause import delays_paused
 from .survey import Migration, Selection
 from .target import PROMOTIONS, Target, TargetTopic, now_ms
 from .verification import Snapshot, snapshot, verify
@@ -33,27 +34,19 @@ class Promotion:
 def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None], *, keep_changes: bool) -> Promotion:
     """Copies the rest, checks it, and promotes all chosen topics, or none.
 
+    Their delayed records stay paused at the source, unless the promotion is refused.
+
     :param quiet_s: for how long the topics must have got no record at the source
     :param keep_changes: accept `Verification.changes`
     :raises IllegalStateError: a topic is still in use at the source, or its copy differs
     """
-    quiet_at = time.monotonic() + quiet_s
     first = snapshot(migration)
     waiting = [pair.name for pair in first.pairs if not pair.is_promoted]
     if waiting:
         rest = replace(migration, topics=Selection(waiting, migration.topics.excluded))
         _refuse(_reasons_to_wait(first, first))
-
-        copier = Copier(rest, on_event, on_progress=lambda _: None)
-        copier.run(once=True)
-        _refuse([f"{what}: {text}" for what, text in copier.problems.items() if what.startswith("topic")])
-
-        verification = verify(rest, reads_all=False)
-        time.sleep(max(0.0, quiet_at - time.monotonic()))
-        _refuse(_reasons_to_wait(first, snapshot(rest, final=True)))
-        _refuse(verification.differences)
-        if verification.changes and not keep_changes:  # a group that was reset at the source would skip records
-            _refuse([*verification.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
+        with delays_paused(migration.source, first, on_event):
+            _finish_copies(rest, quiet_s, on_event, keep_changes=keep_changes)
 
     promotion = promote_as_they_are(migration.target, Selection([pair.name for pair in first.pairs]), is_complete=True)
     promotion.warnings += _share_group_warnings(first)
@@ -95,6 +88,22 @@ def promote_as_they_are(target: Target, chosen: Selection, *, is_complete: bool 
 def _ends_of(target: Target, copy: TargetTopic) -> tuple[int, ...]:
     """Returns the ends of a copy's partitions. Unlike a listing of offsets, this waits for the last appends."""
     return tuple(target.admin.append_copy(partition, copy.info.topic_id, NONE_ID) for partition in copy.partitions)
+
+
+def _finish_copies(rest: Migration, quiet_s: float, on_event: Callable[[str], None], *, keep_changes: bool) -> None:
+    """Copies the last records, and checks that the source is quiet and equal to the copies. See `promote`."""
+    quiet_at = time.monotonic() + quiet_s
+    first = snapshot(rest)
+    copier = Copier(rest, on_event, on_progress=lambda _: None)
+    copier.run(once=True)
+    _refuse([f"{what}: {text}" for what, text in copier.problems.items() if what.startswith("topic")])
+
+    verification = verify(rest, reads_all=False)
+    time.sleep(max(0.0, quiet_at - time.monotonic()))
+    _refuse(_reasons_to_wait(first, snapshot(rest, final=True)))
+    _refuse(verification.differences)
+    if verification.changes and not keep_changes:  # a group that was reset at the source would skip records
+        _refuse([*verification.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
 
 
 def _noted_warnings(target: Target, copies: Mapping[str, TargetTopic]) -> Iterator[str]:
@@ -154,11 +163,14 @@ def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
     """Returns the problems of topics, and all signs that the source was in use between two snapshots."""
     waiting = {pair.name for pair in now.pairs if not pair.is_promoted}
     reasons = [f"{pair.name}: {pair.problem}" for pair in now.pairs if pair.problem]
+    delay_bounds = now.delay_bounds
     for name, bounds in now.bounds.items():
         if name.topic not in waiting:
             continue
         if name not in first.bounds:
             reasons.append(f"{name} was copied only now, so it is not known to be quiet; run this again")
+        elif name in delay_bounds and bounds.start != first.bounds[name].start:
+            reasons.append(f"the source has just moved delayed records from {name}; run this again")
         elif bounds.end != first.bounds[name].end:
             reasons.append(f"{name} still gets records at the source; stop its producers")
         elif bounds.stable < bounds.end:

@@ -1,4 +1,4 @@
-"""Reads the cluster that is copied, over Kafka's protocol. No request in this module changes anything there.
+"""Reads the cluster that is copied, over Kafka's protocol. Only `set_topic_setting` changes anything there.
 
 The versions of the requests are those that Apache Kafka serves from 3.1 on. Fetches name topics by their ids (KIP-516),
 so a topic that was created again is never mistaken for the old one.
@@ -31,6 +31,7 @@ from kio.schema.describe_share_group_offsets.v0.request import (
 from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserScramCredentialsRequest
 from kio.schema.fetch.v13.request import FetchPartition, FetchRequest, FetchTopic
 from kio.schema.find_coordinator.v3.request import FindCoordinatorRequest
+from kio.schema.incremental_alter_configs.v1 import request as alter_configs
 from kio.schema.list_config_resources.v1.request import ListConfigResourcesRequest
 from kio.schema.list_groups.v4.request import ListGroupsRequest
 from kio.schema.list_offsets.v6 import request as list_offsets_v6
@@ -46,6 +47,7 @@ from ..client.structs import EARLIEST, LATEST, BrokerAddress, ConfigResourceType
 from ..kafka_client.client_settings import ClientSettings
 from ..kafka_client.connection import Connection, check
 from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from ..proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET
 from ..proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolError, ConsumerProtocolSubscription
 from ..proto.errors import (
     ErrorCode,
@@ -211,6 +213,20 @@ class Source:
             set_names = frozenset(entry.name for entry in result.configs if entry.config_source != _DEFAULT_CONFIG)
             topics[topic.name] = SourceTopic(topic.topic_id, len(topic.partitions), settings, set_names, error)
         return topics
+
+    def set_topic_setting(self, topic: str, name: str, value: str | None) -> None:
+        """Changes one setting of a topic. None removes it."""
+        operation = ALTER_CONFIG_DELETE if value is None else ALTER_CONFIG_SET
+        change = _build(alter_configs.AlterableConfig, name=name, config_operation=operation, value=value)
+        resource = _build(
+            alter_configs.AlterConfigsResource,
+            resource_type=int(ConfigResourceType.TOPIC),
+            resource_name=topic,
+            configs=(change,),
+        )
+        request = alter_configs.IncrementalAlterConfigsRequest(resources=(resource,), validate_only=False)
+        [result] = self._ask_any(request).responses
+        self._check(result, f"{topic} at the source", Operation.ALTER_CONFIGS, topic)
 
     def leader_of(self, partition: TopicPartition) -> int:
         """Returns the id of the broker that leads the partition, or -1."""

@@ -11,7 +11,7 @@ from ..client.structs import LATEST, SCHEMAS_TOPIC, ClusterInfo
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, FOR_DELAYS, RESTORE_PREFIX, TOPIC_IDS, source_of, topic_ids_of_copy
-from ..proto.delays import BINDING, SUFFIXES
+from ..proto.delays import BINDING, PAUSED, SUFFIXES
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import TopicPartition
 from ..proto.restores import RESTORES, common_end, restores_of
@@ -21,7 +21,7 @@ from .target import Target, TargetTopic
 from .tiering import FOLLOWED_KEYS, NO_BUCKET, tiering_changes
 
 _NOT_COPIED: Final = frozenset(
-    {"min.insync.replicas", *TIERING_KEYS, COPY_OF, TOPIC_IDS, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
+    {"min.insync.replicas", *TIERING_KEYS, COPY_OF, TOPIC_IDS, BINDING, PAUSED, *THROTTLE_KEYS, *WITHOUT_EFFECT}
 )
 """These belong to the source's brokers, and not to its records."""
 _COPIED: Final = TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED
@@ -261,7 +261,7 @@ def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
 def left_out_settings(topic: SourceTopic, *, is_tiered: bool) -> list[str]:
     """Returns the settings that somebody has set at the source, and that the copy does not get."""
     copied = _COPIED | FOLLOWED_KEYS if is_tiered else _COPIED
-    return sorted(topic.set_names - copied - {COPY_OF, TOPIC_IDS, BINDING})
+    return sorted(topic.set_names - copied - {COPY_OF, TOPIC_IDS, BINDING, PAUSED})
 
 
 def start_over(topic: str) -> str:

@@ -52,6 +52,12 @@ class Snapshot(NamedTuple):
     bounds: Mapping[TopicPartition, Bounds]
     groups: Sequence[SourceGroup]
 
+    @property
+    def delay_bounds(self) -> dict[TopicPartition, Bounds]:
+        """The bounds of inboxes and ladders."""
+        topics = {pair.name for pair in self.pairs if pair.target and pair.target.is_for_delays}
+        return {name: bounds for name, bounds in self.bounds.items() if name.topic in topics}
+
 
 def snapshot(migration: Migration, *, final: bool = False) -> Snapshot:
     """Returns the topics, bounds and groups that the source has now. For `final`, see `Source.groups`."""

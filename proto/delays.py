@@ -31,6 +31,8 @@ REQUIRED_SETTINGS: Final = {
 }
 SIZE_LIMITS: Final = ("max.message.bytes", "max.decompressed.message.bytes")
 """The settings that an inbox takes over from T."""
+PAUSED: Final = "klamm.delays.paused"
+"""The setting of T that keeps its delayed records where they are, so that a planned switch can copy them."""
 
 WAITING_BYTES_LIMIT: Final = "delay.max.waiting.bytes"
 DEFAULT_WAITING_BYTES_MAX: Final = 10 * 1024**3
@@ -49,6 +51,11 @@ def names_for_rules(topic: str) -> tuple[str, ...]:
 def setup_advice(topic: str) -> str:
     """Returns the sentence for a user whose topic lacks a working inbox or ladder."""
     return f"Run `klamm queues setup QUEUE --topic {topic}`, or call Admin.ensure_delays({topic!r})"
+
+
+def resume_command(topic: str) -> str:
+    """Returns the command that ends the pause of a topic's delayed records."""
+    return f"klamm topics alter {topic} --config {PAUSED}=false"
 
 
 def delay_seconds(delay: float | timedelta | None) -> float:

@@ -20,7 +20,7 @@ from ...cluster.confirmed_clock import earliest_wall_ms
 from ...cluster.delay_topics import Route, route_of, target_name
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.process.time_slice import TimeSlice
-from ...proto.delays import LADDER_SUFFIX
+from ...proto.delays import LADDER_SUFFIX, resume_command
 from ...proto.errors import ErrorCode, KafkaError, MessageSizeTooLargeError, error_for
 from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, ForwardedRequest
 from ...proto.identifiers import TopicIdPartition
@@ -131,6 +131,10 @@ class Mover:
         """True if nothing moves, and not only some records are refused."""
         return self.problem not in ("", self._refusal)
 
+    @property
+    def _is_topic_paused(self) -> bool:
+        return self._host.image().topic_config(target_name(self.topic)).klamm_delays_paused
+
     def wake(self, _: object = None) -> None:
         self._woken.set()
 
@@ -167,6 +171,11 @@ class Mover:
                 self._watch.wait_on(leader.stable_fetches)
             return None
         route = route_of(self._host.image(), self.topic)
+        if self._is_topic_paused:
+            command = resume_command(target_name(self.topic))
+            raise KafkaError(
+                f"They were paused for a promotion. Unless another cluster has taken over, run `{command}`"
+            )
         if self._host.is_paused() or self._clock.monotonic_ms() < self.begins_ms:
             return PAUSE_MS
         wanted = PartitionFetch(self.topic, self.name.topic_id, self.name.partition, None, offset, STEP_BYTES)
@@ -212,7 +221,7 @@ class Mover:
                 if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
                     await self._finish(route, step, header.base_offset + delta + 1, header)
                     await self._host.pace(step)
-                    if not self.is_wanted or self._host.is_paused():
+                    if not self.is_wanted or self._is_topic_paused or self._host.is_paused():
                         return 0
                     step = self._new_step()
                 await time_slice.pause()

@@ -11,7 +11,7 @@ from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS, KAFKA_GROU
 from klamm.cluster.topic_config import TOPIC_CONFIG_KEYS, validate
 from klamm.deploy.node.config import CombinedConfig
 from klamm.proto.copies import COPY_OF, TOPIC_IDS
-from klamm.proto.delays import BINDING
+from klamm.proto.delays import BINDING, PAUSED
 from klamm.proto.restores import RESTORES
 
 pytestmark = [
@@ -41,5 +41,5 @@ def test_the_names_are_kafkas_and_its_defaults_are_accepted() -> None:
     del file["sasl.enabled.mechanisms"]  # Kerberos
     CombinedConfig.from_properties(file | {"node.id": "1", "controller.quorum.voters": "1@localhost:9093"})
     of_topics = {name: text for name, text in defaults["topic"].items() if text is not None}
-    names = set(TOPIC_CONFIG_KEYS) - {BINDING, COPY_OF, TOPIC_IDS, RESTORES}  # Kafka has no delays and no copies
+    names = set(TOPIC_CONFIG_KEYS) - {BINDING, PAUSED, COPY_OF, TOPIC_IDS, RESTORES}  # Kafka lacks these
     assert [validate(name, of_topics[name]) for name in names] == [None] * len(names)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -34,6 +36,7 @@ from klamm.proto.access_control import (
     ResourceType,
 )
 from klamm.proto.copy_notes import NOTES, Note
+from klamm.proto.delays import PAUSED, resume_command
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.schemas.export import Export
 from klamm.schemas.importing import import_registry
@@ -86,6 +89,17 @@ class Site:
 
     def values(self, topic: str) -> list[bytes]:
         return [record[3] for record in self.kafka.read(topic)]
+
+    def schedule(self, delays_s: Iterable[float]) -> None:
+        """Sends delayed invoices, whose values count up from 0."""
+        self.admin.ensure_delays("invoices")
+        with Producer(bootstrap_servers=self.cluster.bootstrap_servers) as producer:
+            for number, delay_s in enumerate(delays_s):
+                producer.send("invoices", b"%d" % number, delay=delay_s)
+
+    def is_paused(self) -> bool:
+        [[paused]] = self.admin.describe_configs([ConfigResource("TOPIC", "invoices", {PAUSED: None})]).values()
+        return paused.value == "true"
 
     def is_healthy(self) -> bool:
         return run_klamm("status", environment=self.variables, is_known=True).returncode == 0
@@ -275,6 +289,41 @@ def test_delayed_jobs_on_both_sides_of_a_jump_arrive(primary: Site, standby: Sit
     standby.migrate("promote --force *")
     wait_for(lambda: standby.admin.count_scheduled(["orders"]) == 0)
     assert standby.values("orders")[10:] == [b"job 0", b"job 5"]
+
+
+def test_a_planned_switch_delivers_each_scheduled_record_once(primary: Site, standby: Site) -> None:
+    primary.schedule([3600])
+    standby.migrate("copy --once", primary)
+    primary.schedule(number / 10 for number in range(80))
+    standby.migrate("promote * --quiet-seconds=2", primary)
+    wait_for(lambda: len(set(standby.values("invoices"))) == 80)
+    assert sorted(map(int, standby.values("invoices"))) == list(range(80))
+    standby.migrate("status", primary)  # it fails if the source has delivered some, too
+
+
+def test_a_refused_promotion_resumes_delayed_records(primary: Site, standby: Site) -> None:
+    primary.schedule([3600])
+    standby.migrate("copy --once", primary)
+    standby.configure(7)
+    assert "Paused" in standby.migrate("promote * --quiet-seconds=0", primary, exit_code=1)
+    wait_for(lambda: not primary.is_paused())
+
+
+def test_the_source_reports_the_pause_of_a_killed_promotion(primary: Site, standby: Site, tmp_path: Path) -> None:
+    primary.schedule([3600])
+    standby.migrate("copy --once", primary)
+    command = [str(Path(sys.executable).with_name("klamm")), "migrate", "promote", "*", "--quiet-seconds=3600"]
+    command += ["--from", primary.kafka.servers, "--bootstrap-servers", standby.cluster.bootstrap_servers]
+    with subprocess.Popen(command) as promotion:
+        try:
+            wait_for(primary.is_paused)
+        finally:
+            promotion.kill()
+    wait_for(lambda: not primary.is_healthy())
+    status = run_klamm("status", environment=primary.variables, is_known=True)
+    assert resume_command("invoices") in " ".join(status.stderr.split())
+    run_shell(resume_command("invoices"), tmp_path, primary.variables)
+    wait_for(primary.is_healthy)
 
 
 def test_schemas_are_left_out_only_on_request(primary: Site, standby: Site) -> None:

@@ -166,6 +166,20 @@ async def test_no_setting_lets_retention_delete_a_waiting_record(leader: ShareLe
         assert ladder.cluster.create_topic("other", 1, 1, **settings).error_code == ErrorCode.INVALID_CONFIG
 
 
+@pytest.mark.rules("D4")
+@with_share_leader()
+async def test_paused_records_wait_and_are_reported(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        ladder.cluster.configure("t", klamm_delays_paused="true")
+        await ladder.replay()
+        await ladder.send((None, b"now", 0))
+        await ladder.until(lambda: ladder.problems() or ladder.arrived())
+        assert not ladder.arrived()
+        ladder.cluster.configure("t", klamm_delays_paused="false")
+        await ladder.replay()
+        await ladder.until(lambda: ladder.arrived() and not ladder.problems())
+
+
 @pytest.mark.job("queues")
 @pytest.mark.hole("47-lost-compression")
 @with_share_leader()
