@@ -30,6 +30,10 @@ RETRY_FLAG: Final = 0x4000
 """A bit of a batch's attributes that Kafka does not use. All its records are copies of jobs (`retry_copy.py`)."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
 """Hashing a longer key would block the event loop."""
+_PLAIN_COPIES: Final = 3
+"""A mover has its records as it has read them, as bodies, and joined for their new batch."""
+_SENT_COPIES: Final = 6
+"""A new batch is copied on its way to a log: for its producer id, into a request, and out of it."""
 _RECORD_START: Final = b"\0\0"
 """No attributes, and a timestamp delta of 0."""
 
@@ -48,6 +52,13 @@ def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
         return 0
     wait_ms = WAITS_MS[min(level, LEVELS - 1)]
     return max(0, appended_ms + wait_ms - now_ms)
+
+
+def memory_to_move(stored_bytes: int, uncompressed_bytes: int) -> int:
+    """Returns the bytes that a mover needs for records of this size, with all their copies."""
+    # The records of a step may no longer compress once they are divided among their destinations.
+    sent_bytes = min(uncompressed_bytes, stored_bytes + _RATIO_MAX * STEP_BYTES)
+    return stored_bytes + _PLAIN_COPIES * uncompressed_bytes + _SENT_COPIES * sent_bytes
 
 
 class Source(NamedTuple):
@@ -115,16 +126,24 @@ def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterab
     return sized(key) + sized(value) + write_varint(len(kept)) + encoded
 
 
-def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0) -> bytes:
-    """Returns an uncompressed batch without a producer, whose records all have this timestamp."""
-    records = b"".join(sized(_RECORD_START + write_varint(delta) + body) for delta, body in enumerate(bodies))
+def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0, compression: int = 0) -> bytes:
+    """Returns a batch without a producer, whose records all have this timestamp. `compression` is a codec's number."""
+    pieces: list[bytes] = []
+    for delta, body in enumerate(bodies):
+        start = _RECORD_START + write_varint(delta)
+        pieces += write_varint(len(start) + len(body)) + start, body  # a body may be large, so it is copied only once
+    records = b"".join(pieces)
+    if compression:
+        from ...proto.records.codec import compress  # imported late, because the codec is large
+
+        records = compress(records, compression)
     header = RecordBatchHeader(
         base_offset=0,
         batch_length=0,  # `signed_batch` fills in the length and the CRC
         partition_leader_epoch=-1,
         magic=MAGIC_V2,
         crc=0,
-        attributes=flag,
+        attributes=flag | compression,
         last_offset_delta=len(bodies) - 1,
         base_timestamp=now_ms,
         max_timestamp=now_ms,

@@ -26,7 +26,7 @@ from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, Forwarded
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, Buffer, RecordBatchHeader, batches, parse_header
+from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, Buffer, RecordBatchHeader, batches
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
 from ...transport.budget import Budget
@@ -34,11 +34,10 @@ from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
 from ..peers.forwarder import Forwarder
 from ..replication.batches.batch_preparation import in_thread
-from ..replication.batches.topic_compression import recompress
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
-from .ladder import RETRY_FLAG, STEP_BYTES, Source, Step, batch_of, level_for, wait_left_ms
+from .ladder import RETRY_FLAG, STEP_BYTES, Source, Step, batch_of, level_for, memory_to_move, wait_left_ms
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +49,10 @@ RETRY_MS: Final = 1_000
 REFUSED_WAIT_MS: Final = 16_000
 """A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
 MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
-"""The uncompressed records that all movers hold. Records do not say who wrote them, so each topic has a share."""
+"""For the records that all movers hold, and their copies. They do not say who wrote them, so each topic has a share."""
+_MOVER_BYTES_MAX: Final = MEMORY_BYTES_MAX - DECOMPRESSED_BYTES_MAX
+"""A batch that needs more counts as this much. It can then still move, and does not block the small ones."""
+_GZIP: Final = COMPRESSION_NAMES.index("gzip")
 _EXPANDED_BYTES_PER_SECOND: Final = 32 * 1024 * 1024
 """The top speed of all movers for compressed records. A few kilobytes could otherwise keep the event loop busy."""
 _SLEEP_MS_MAX: Final = 60_000
@@ -70,7 +72,7 @@ class MoverHost:
         self.clock: Final = clock
         self.memory: Final = Budget[Mover]("delayed_records", MEMORY_BYTES_MAX)
         self._short_of_memory: dict[Mover, None] = {}
-        self._decompressing = asyncio.Lock()
+        self._codec = asyncio.Lock()
         self._pacing = asyncio.Lock()
         # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
         self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
@@ -78,8 +80,16 @@ class MoverHost:
 
     async def records_of(self, batch: bytes, header: RecordBatchHeader) -> bytes:
         """Returns the uncompressed records. Movers take turns, because a codec briefly needs twice their size."""
-        async with self._decompressing if header.compression else nullcontext():
+        async with self._codec if header.compression else nullcontext():
             return await uncompressed_records(batch, header)
+
+    async def encode(self, bodies: Sequence[bytes], flag: int, compression: int) -> bytes:
+        """Returns a batch with the current time. Movers take turns at the codecs, as in `records_of`."""
+        now_ms = earliest_wall_ms(self.clock)
+        if not compression:
+            return batch_of(bodies, now_ms, flag)
+        async with self._codec:
+            return await in_thread(lambda: batch_of(bodies, now_ms, flag, compression))
 
     async def pace(self, step: Step) -> None:
         """Pauses after a step whose records were far larger than their compressed batches."""
@@ -89,14 +99,16 @@ class MoverHost:
                 await asyncio.sleep(expanded_bytes / _EXPANDED_BYTES_PER_SECOND)
 
     def reserve(self, mover: Mover, size_bytes: int) -> bool:
-        """Adds to a mover's memory. If that returns False, the mover is woken when some is free."""
+        """Changes a mover's memory to this size. If that returns False, the mover is woken when some is free."""
         topic = target_name(mover.topic)
-        if not self.memory.admits(topic, size_bytes):
+        held_bytes = self.memory.amount_of(mover)
+        self.memory.release(mover)  # only a topic that holds nothing may exceed its share for a large batch
+        is_admitted = size_bytes <= held_bytes or self.memory.admits(topic, size_bytes)
+        self.memory.set(mover, topic, size_bytes if is_admitted else held_bytes)
+        if not is_admitted:
             self.memory.report("paused", topic)
             self._short_of_memory[mover] = None
-            return False
-        self.memory.add(mover, topic, size_bytes)
-        return True
+        return is_admitted
 
     def release(self, mover: Mover) -> None:
         """Frees a mover's memory, and wakes those that wait for some, in their order."""
@@ -117,6 +129,7 @@ class Mover:
         self._woken = asyncio.Event()
         self._watch: WaitingFetch | None = None
         self._step_count = 0
+        self._known_size: dict[int, int] = {}  # of the last batch without its compression, by its base offset
         self._refusal = ""
         self._refusal_ends_ms = 0
         self.topic: Final = topic
@@ -203,17 +216,14 @@ class Mover:
                 wait_ms = wait_left_ms(self.name.partition, header.max_timestamp, self._clock.wall_ms())
                 if wait_ms:
                     break
-            # Nothing says how large a compressed batch is before it has been decompressed.
-            if not self._host.reserve(self, DECOMPRESSED_BYTES_MAX if header.compression else header.size_bytes):
+            if aborted.include(data, position, header) or header.is_control:
+                last = header
+                continue
+            records = await self._load(data, position, header, step)
+            if records is None:
                 wait_ms = RETRY_MS
                 break
             last = header
-            is_skipped = aborted.include(data, position, header) or header.is_control
-            batch = data[position : position + header.size_bytes]
-            records = b"" if is_skipped else await self._host.records_of(batch, header)
-            self._host.memory.set(self, target_name(self.topic), len(data) + len(records) + step.memory_bytes)
-            if is_skipped:
-                continue
             source = Source.of(header, len(records))
             for start, end, delta, key, _ in scan_records(records, header.record_count):
                 if header.base_offset + delta >= first_offset:
@@ -231,6 +241,23 @@ class Mover:
         if outcome.stops_short and not wait_ms:
             return 0
         return min(max(wait_ms, PAUSE_MS), _SLEEP_MS_MAX)
+
+    async def _load(self, data: bytes, position: int, header: RecordBatchHeader, step: Step) -> bytes | None:
+        """Returns the uncompressed records of a batch, or None if there is no memory to add them to the step."""
+        host = self._host
+        held_bytes = host.memory.amount_of(self)
+
+        def needed_for(size_bytes: int) -> int:
+            return min(memory_to_move(len(data), step.memory_bytes + size_bytes), _MOVER_BYTES_MAX)
+
+        # Nothing says how large a compressed batch is before it has been decompressed.
+        size_bytes = self._known_size.get(header.base_offset) if header.compression else header.size_bytes
+        expected_bytes = held_bytes + DECOMPRESSED_BYTES_MAX if size_bytes is None else needed_for(size_bytes)
+        if not host.reserve(self, expected_bytes):
+            return None
+        records = await host.records_of(data[position : position + header.size_bytes], header)
+        self._known_size = {header.base_offset: len(records)}
+        return records if host.reserve(self, needed_for(len(records))) else None
 
     def _new_step(self) -> Step:
         image = self._host.image()
@@ -299,15 +326,18 @@ class Mover:
         if topic is None:
             raise KafkaError("it was deleted")
         number = _working_partition(image, topic, number) if is_due else min(number, len(topic.partitions) - 1)
-        plain = batch_of(bodies, earliest_wall_ms(self._clock), attributes & RETRY_FLAG)
-        batch = await _compressed(plain, attributes & COMPRESSION_MASK)
+        flag = attributes & RETRY_FLAG
+        batch: Buffer = await self._host.encode(bodies, flag, attributes & COMPRESSION_MASK)
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
-        if len(batch) > bytes_max and len(bodies) > 1:
-            raise MessageSizeTooLargeError
+        if len(batch) > bytes_max:
+            if len(bodies) > 1:
+                raise MessageSizeTooLargeError
+            if len(bodies[0]) < bytes_max:  # a codec makes incompressible records larger
+                batch = await compressed_to_fit(await self._host.encode(bodies, flag, 0), bytes_max)
+            else:
+                batch = min(batch, await self._host.encode(bodies, flag, _GZIP), key=len)
         destination = TopicIdPartition(topic.topic_id, number)
-        # A codec makes incompressible records larger.
-        fitted = batch if len(batch) <= bytes_max else await compressed_to_fit(plain, bytes_max)
-        await self._host.forwarder.append(destination, fitted, self._timeout_ms, flush=True)
+        await self._host.forwarder.append(destination, batch, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:
         """Waits before the next attempt.
@@ -330,13 +360,6 @@ class Mover:
             problems.report(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT, message)
         else:
             problems.clear(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT)
-
-
-async def _compressed(batch: bytes, compression: int) -> Buffer:
-    """Returns the batch with the codec of this number."""
-    if not compression:
-        return batch
-    return await in_thread(lambda: recompress(batch, parse_header(batch), COMPRESSION_NAMES[compression]))
 
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tracemalloc
 from random import Random
 from typing import Any
 
@@ -248,3 +249,53 @@ async def test_the_movers_of_one_topic_leave_memory_for_those_of_another(leader:
         movers.release(own)
         await ladder.until(ladder.arrived)
         assert not movers.memory.held_by("t")
+
+
+@pytest.mark.buffers("delayed_records")
+@with_share_leader()
+async def test_the_budget_covers_the_copies_of_a_step(leader: ShareLeader) -> None:
+    await check_budget(leader, compression=0, size_bytes=900_000)
+
+
+@with_share_leader()
+async def test_the_budget_covers_the_copies_of_a_compressed_step(leader: ShareLeader) -> None:
+    await check_budget(leader, compression=4, size_bytes=3_000_000)
+
+
+async def check_budget(leader: ShareLeader, compression: int, size_bytes: int) -> None:
+    """Moves one record, and compares what Python allocates for that with what the budget counts."""
+    async with ladder_of(leader) as ladder:
+        append = leader.forwarder.append
+        counted = []
+
+        async def count_and_append(*arguments: Any, flush: bool) -> int:
+            counted.append(ladder.movers.memory.total)
+            return await append(*arguments, flush=flush)
+
+        ladder.movers.is_paused = lambda: not tracemalloc.is_tracing()
+        await ladder.send((None, bytes(size_bytes), 0), compression=compression)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(leader.forwarder, "append", count_and_append)
+            tracemalloc.start()
+            try:
+                ladder.skip(0)
+                await ladder.until(lambda: counted)
+                _, peak_bytes = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+        assert size_bytes < peak_bytes <= counted[0]
+
+
+@pytest.mark.job("queues")
+@with_share_leader()
+async def test_a_batch_whose_copies_do_not_fit_waits_without_memory(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        movers = ladder.movers
+        other = mover.Mover(movers, "other.delayed", leader.partition())
+        assert movers.reserve(other, mover.MEMORY_BYTES_MAX // 2)
+        await ladder.send((None, bytes(40_000_000), 0), compression=4)
+        await ladder.until(lambda: movers.memory.actions["paused"] or ladder.stored_bytes("t"))
+        assert not ladder.stored_bytes("t")
+        assert not movers.memory.held_by("t")
+        movers.release(other)
+        await ladder.until(lambda: ladder.stored_bytes("t"))
