@@ -302,7 +302,7 @@ def promote(
     if done.promoted_before:
         say(f"Already promoted: {', '.join(done.promoted_before)}.")
     if done.promoted:
-        say(f"Promoted {', '.join(done.promoted)}. Start their clients with Klamm's addresses.")
+        say(f"Promoted {', '.join(done.promoted)}. Start their clients with this cluster's addresses.")
 
 
 def _target(bootstrap_servers: str | None) -> closing[Target]:

@@ -286,7 +286,10 @@ commands.command("trim")(trim_topic)
 @commands.command("delete")
 @client_errors()
 def delete_topics(
-    names: Annotated[list[str], typer.Argument(help="The topics to delete.", autocompletion=complete_topic)],
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The topics to delete.", autocompletion=complete_topic)
+    ] = None,
+    all_topics: Annotated[bool, typer.Option("--all", help="Delete all topics, and the registry's schemas.")] = False,
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
@@ -294,7 +297,13 @@ def delete_topics(
 
     That includes delayed records, and the topics NAME.delayed and NAME.ladder in which they wait.
     """
-    with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
+    if bool(names) == all_topics:
+        raise typer.BadParameter("either name the topics to delete, or use --all")
+    with connected_admin(bootstrap_servers) as admin, suggesting(names or (), admin.list_topics):
+        names = names or [topic.name for topic in admin.describe_topics() if not topic.is_internal]
+        if not names:
+            say("There are no topics.")
+            return
         check_deletion("topic", names, admin.list_topics)
         also = [
             topic.name for topic in admin.describe_topics() if topic.main_topic in names and topic.name not in names

@@ -324,6 +324,15 @@ def test_no_hint_names_a_command_that_deletes_more(typed: str) -> None:
     assert refused.exit_code == 2 and not any(word in hint for word in ("delete", "clean", "drop"))
 
 
+def test_all_topics_are_deleted_only_on_request(cluster: FakeCluster) -> None:
+    assert klamm("topics", "delete", cluster=cluster).exit_code == 2
+    assert klamm("topics", "delete", "orders", "--all", cluster=cluster).exit_code == 2
+    assert "orders" in klamm("topics", "list", cluster=cluster).stdout
+    for _ in range(2):
+        assert klamm("topics", "delete", "--all", cluster=cluster).exit_code == 0
+        assert "orders" not in klamm("topics", "list", cluster=cluster).stdout
+
+
 def test_a_deletion_with_an_unknown_name_deletes_nothing(cluster: FakeCluster) -> None:
     refused = klamm("topics", "delete", "orders", "_schemas", cluster=cluster)
     assert refused.exit_code == 1
