@@ -15,6 +15,7 @@ import pyarrow as pa
 from ..client import ConsumerRebalanceListener, KafkaError, TopicPartition
 from ..client.operations.reading import RangeConsumer
 from ..client.structs import Headers
+from ..proto.restores import Restore
 
 
 class RecordSource(RangeConsumer, Protocol):
@@ -35,6 +36,12 @@ class RecordSource(RangeConsumer, Protocol):
 
     def topic_settings(self, topic: str) -> dict[str, str]:
         """Returns the effective settings of a topic.
+
+        :raises KafkaError: it does not exist
+        """
+
+    def topic_restores(self, topic: str) -> tuple[Restore, ...]:
+        """Returns the restores of a topic. Kafka's protocol shows none to a user who may not see its settings.
 
         :raises KafkaError: it does not exist
         """

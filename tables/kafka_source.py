@@ -20,6 +20,7 @@ from ..client.structs import EARLIEST, LATEST, Partition
 from ..proto.access_control import Operation, ResourceType
 from ..proto.errors import error_for
 from ..proto.refusals import refusal_text
+from ..proto.restores import RESTORES, Restore, restores_of
 from .raw import from_lists
 
 _BATCH_RECORDS_MAX: Final = 20_000
@@ -302,6 +303,12 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         with named_refusals(self._settings, Operation.DESCRIBE_CONFIGS, topic):
             entries = future.result()
         return {name: entry.value or "" for name, entry in entries.items()}
+
+    def topic_restores(self, topic: str) -> tuple[Restore, ...]:
+        try:
+            return restores_of(self.topic_settings(topic).get(RESTORES, ""))
+        except errors.TopicAuthorizationFailedError:
+            return ()  # a scan needs only Read
 
     def _checked(self, partitions: list[Any]) -> dict[TopicPartition, int]:
         """Returns the offsets in a result of confluent-kafka, or raises the first error in it."""

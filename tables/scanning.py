@@ -15,6 +15,7 @@ import pyarrow as pa
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
+from ..proto.restores import Restore, common_end
 from .changes.latest import Latest, Records
 from .changes.reader import ChangeReader, are_envelopes
 from .connection import Connection, ConnectionArguments
@@ -83,6 +84,7 @@ def scan(
     with link.source() as source:
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
+        restores = source.topic_restores(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
     ends = ends or starts
     chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
@@ -95,7 +97,7 @@ def scan(
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
     reader = ChangeReader(decoder, has_envelopes=latest and are_envelopes(decoder, sample), unwrap=unwrap)
     rows = _Rows(reader, on_error, names_of_columns)
-    return Scan(topic, ranges, link, rows, topic_id, ranges if latest else None, progress)
+    return Scan(topic, ranges, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
 def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
@@ -132,7 +134,8 @@ def _read_limited(source: RecordSource, ranges: Ranges) -> Iterator[pa.RecordBat
 class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
-    Reading raises `InvalidRecordError` for a bad record, and `OffsetOutOfRangeError` if records were deleted since.
+    Reading raises `InvalidRecordError` for a bad record, and `OffsetOutOfRangeError` if records were deleted
+    since, or lost in a restore.
 
     Example:
 
@@ -150,6 +153,7 @@ class Scan:
     _connection: Connection
     _rows: _Rows
     _topic_id: str
+    _restores: tuple[Restore, ...]
     _latest_in: Ranges | None
     """With `latest`, the ranges before any split: a record of one part may be replaced by one of any other part."""
     _shows_progress: bool
@@ -196,10 +200,22 @@ class Scan:
                 for raw in read_ranges(source, ranges, advance):
                     yield from rows.slices(raw)
 
+            self._check_restores(source)  # or it could wait for offsets that no longer exist
             yield from rows.of(read(self.ranges), partial(read, all_ranges) if self._latest_in else None)
+            self._check_restores(source)
             if source.topic_id(self.topic) != self._topic_id:
                 raise OffsetOutOfRangeError(
                     f"topic {self.topic!r} was deleted and created again since the scan was made"
+                )
+
+    def _check_restores(self, source: RecordSource) -> None:
+        """Raises `OffsetOutOfRangeError` if a restore has lost records of this scan."""
+        restores = source.topic_restores(self.topic)
+        for name, (start, end) in (self._latest_in or self.ranges).items():
+            lost_from = common_end(self._restores, restores, name.partition)
+            if lost_from is not None and max(start, lost_from) < end:
+                raise OffsetOutOfRangeError(
+                    f"a restore has lost the records of {name} from offset {lost_from} on; make a new scan"
                 )
 
 

@@ -23,6 +23,7 @@ from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimesta
 from ..proto.build_info import IS_COMPILED
 from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
+from ..proto.restores import Restore
 from .interfaces import RecordSource
 from .raw import from_lists
 from .raw_reader import RawReader
@@ -63,6 +64,10 @@ class Source(AbstractContextManager["Source"]):
         with Admin(**self._admin_arguments) as admin:
             (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
         return {entry.name: entry.value for entry in entries}
+
+    def topic_restores(self, topic: str) -> tuple[Restore, ...]:
+        with Admin(**self._admin_arguments) as admin:
+            return admin.describe_topics([topic])[0].restores
 
     def topics(self) -> set[str]:
         return self._consumer.topics()

@@ -1,6 +1,7 @@
 """What decides whether a row stays in a table, and the rules for that.
 
 Within a partition, the offset says which record is later. Between partitions, the records' times do.
+After a restore, a stored row and a new record can have the same offset. The row must then come first in the facts.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def is_truncated(facts: pa.Table, truncates: pa.Table) -> pa.Array:
         is_lower = pc.less(facts["lsn"], pa.scalar(truncate["lsn"], pa.int64()))
         is_older = pc.coalesce(is_lower, pc.less(facts["time_ms"], truncate["time_ms"]))
         is_in_partition = pc.equal(facts["partition"], partition)
-        is_earlier = pc.if_else(is_in_partition, pc.less(facts["offset"], truncate["offset"]), is_older)
+        is_earlier = pc.if_else(is_in_partition, pc.less_equal(facts["offset"], truncate["offset"]), is_older)
         is_removed = pc.or_(is_removed, is_earlier)
     return is_removed.combine_chunks()
 

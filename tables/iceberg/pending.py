@@ -59,7 +59,7 @@ class Pending:
         self._row_width = decoder.width
         if decoder.count_within_limit(raw) == len(raw):
             return part
-        mixed = raw.take(pc.sort_indices(pc.subtract(raw["_offset"], _offset_for_each(raw, begun))))
+        mixed = raw.take(pc.sort_indices(pc.subtract(raw["_offset"], offset_for_each(raw["_partition"], begun))))
         rest = mixed[decoder.count_within_limit(mixed) :]
         return cut_at(raw, reached, rest["_partition"], rest["_offset"])
 
@@ -70,10 +70,10 @@ def cut_at(raw: pa.RecordBatch, reached: dict[int, int], partitions: pa.Array, o
         return Part(raw, reached)
     firsts = pa.table({"partition": partitions, "offset": offsets}).group_by("partition").aggregate([("offset", "min")])
     ends = reached | {first["partition"]: first["offset_min"] for first in firsts.to_pylist()}
-    return Part(raw.filter(pc.less(raw["_offset"], _offset_for_each(raw, ends))), ends)
+    return Part(raw.filter(pc.less(raw["_offset"], offset_for_each(raw["_partition"], ends))), ends)
 
 
-def _offset_for_each(raw: pa.RecordBatch, offsets: Mapping[int, int]) -> pa.Array:
-    """Returns the offset of each record's partition."""
-    indexes = pc.index_in(raw["_partition"], pa.array(offsets.keys(), pa.int32()))
+def offset_for_each(partitions: pa.Array, offsets: Mapping[int, int]) -> pa.Array:
+    """Returns the offset of each of these partitions, or null if it has none."""
+    indexes = pc.index_in(partitions, pa.array(offsets.keys(), pa.int32()))
     return pa.array(offsets.values(), pa.int64()).take(indexes)

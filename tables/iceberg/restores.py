@@ -1,45 +1,28 @@
-"""Keeps a sink from skipping the records of a partition that a restore has lost, and that was then added again.
+"""Where a sink continues after a restore has given the offsets of lost records to new ones (rule 51).
 
-Such a partition begins at offset 0, so the table's offset belongs to other records. To tell it from a partition that
-the table first saw after the restore, the table remembers the last restore that its offsets were valid for.
+Only the offsets go back. The rows stay, because the table may have the only copy of the lost records.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import NamedTuple
 
-from ...proto.identifiers import TopicPartition
-from ...proto.restores import last_restore_ms, restores_of
-from . import SinkError
-from .table import SinkTable
-
-_LAST_RESTORE_MS: Final = "klamm.last-restore-ms"
+from ...proto.restores import common_end, restores_of
 
 
-def restore_properties(setting: str) -> dict[str, str]:
-    """Returns the properties of a table whose offsets are valid after all restores in `klamm.restores`."""
-    return {_LAST_RESTORE_MS: str(last_restore_ms(setting))}
+class Checkpoint(NamedTuple):
+    """How far a table has read its topic."""
 
+    offsets: dict[int, int]
+    restores: str
+    """The topic's `klamm.restores` at that time."""
 
-def follow_restores(
-    table: SinkTable, offsets: Mapping[int, int], setting: str, assigned: Iterable[TopicPartition]
-) -> None:
-    """Notes in the table that its offsets have survived the topic's restores, if all of them have.
-
-    :raises SinkError: the offset of an assigned partition has not
-    """
-    known_ms = int(table.properties.get(_LAST_RESTORE_MS, 0))
-    restores = [restore for restore in restores_of(setting) if restore.time_ms > known_ms]
-    lost = {
-        partition
-        for partition, offset in offsets.items()
-        if any(restore.end_of(partition) < offset for restore in restores)
-    }
-    for name in assigned:
-        if name.partition in lost:
-            raise SinkError(
-                f"a restore has lost records of {name}, and its new records have old offsets; choose another table"
-            )
-    if not lost and last_restore_ms(setting) > known_ms:
-        table.commit(None, {}, {}, restore_properties(setting))
+    def offsets_after(self, restores: str) -> dict[int, int]:
+        """Returns where to continue in a topic that now has this value of `klamm.restores`."""
+        known = restores_of(self.restores)
+        current = restores_of(restores)
+        offsets = {}
+        for partition, offset in self.offsets.items():
+            end = common_end(known, current, partition)
+            offsets[partition] = offset if end is None else min(offset, end)
+        return offsets

@@ -1,7 +1,8 @@
 """Reads a topic, and commits its records to a table from time to time.
 
 The consumer group only shares out the partitions and shows the lag. Safety comes from `SinkTable.commit`, which refuses
-a sink that is out of date. That sink then drops its records, and reads on from the table's offsets.
+a sink that is out of date. That sink then drops its records, and reads on from the table's offsets. After a
+restore or a failover, a running sink starts again as a new one would.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
+from functools import partial
 from itertools import count
 from typing import Any, Final, Unpack
 
@@ -21,7 +23,7 @@ from pyiceberg.catalog import Catalog
 
 from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
-from ...proto.copies import earlier_topic_ids
+from ...proto.copies import COPY_OF, RESTORE_PREFIX, earlier_topic_ids
 from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
 from ...proto.refusals import REFUSED_RESOURCE
 from ...proto.restores import RESTORES
@@ -35,7 +37,6 @@ from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
 from .metrics import Progress
 from .pending import COMMIT_BYTES, Part, Pending
-from .restores import follow_restores, restore_properties
 from .rows import RowMaker, RowOptions, Rows
 from .table import TableSettings
 from .tables import SinkTables
@@ -106,7 +107,8 @@ def sink(
         names = None if columns is None else checked_names(columns)
     except ValueError as error:
         raise KafkaConfigurationError(str(error)) from None
-    running = Sink(
+    new_sink = partial(
+        Sink,
         Connection(**arguments),
         progress,
         stop or threading.Event(),
@@ -117,12 +119,21 @@ def sink(
         skip_missing=skip_missing,
     )
     with nullcontext() if metrics is None else progress.served_at(metrics):
-        running.run(catalog, upsert, until_end)
-    return progress
+        while True:
+            try:
+                new_sink().run(catalog, upsert, until_end)
+            except _TopicReplacedError:
+                logger.info("Starting again from the table's offsets, because %s was restored or replaced", topic)
+            else:
+                return progress
+
+
+class _TopicReplacedError(Exception):
+    """The topic has another id or a new restore. It is not known which pending records were read before that."""
 
 
 class Sink(ConsumerRebalanceListener):
-    """The state of one call of `sink`, which describes the options."""
+    """Copies a topic until it is restored or replaced. `sink` describes the options."""
 
     def __init__(
         self,
@@ -162,7 +173,10 @@ class Sink(ConsumerRebalanceListener):
             names = partitions_of(self._source, [self._topic], [])
             self._topic_id = self._source.topic_id(self._topic)
             settings = self._source.topic_settings(self._topic)
+            if settings.get(COPY_OF, "").startswith(RESTORE_PREFIX):
+                raise SinkError(f"{self._topic} is being restored; start the sink when `klamm restore` has finished")
             self._earlier_ids = earlier_topic_ids(self._topic_id, settings)
+            self._restores = settings.get(RESTORES, "")
             self._upsert = "compact" in settings["cleanup.policy"] if upsert is None else upsert
             self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
@@ -204,10 +218,9 @@ class Sink(ConsumerRebalanceListener):
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             starts = self._source.beginning_offsets(names)
             offsets = {name.partition: offset for name, offset in starts.items()}
-            self._table.commit(None, {}, offsets, restore_properties(self._restores_setting()))
-
-    def _restores_setting(self) -> str:
-        return self._source.topic_settings(self._topic).get(RESTORES, "")
+            self._table.commit(None, {}, offsets)
+        if self._table.has_new_restore():
+            self._table.follow_restore()
 
     def _open_tables(self) -> None:
         settings = TableSettings(
@@ -217,6 +230,7 @@ class Sink(ConsumerRebalanceListener):
             unwrap=self._row_options.unwrap,
             raw=self._row_options.raw,
             earlier_ids=self._earlier_ids,
+            restores=self._restores,
         )
         self._tables = SinkTables(self._catalog, self._progress.table, settings, upsert=self._upsert)
         self._table = self._tables.main
@@ -227,6 +241,8 @@ class Sink(ConsumerRebalanceListener):
         for attempt in count(1):
             try:
                 action()
+            except _TopicReplacedError:
+                raise
             except Exception as error:
                 self._progress.failures += 1
                 is_ours = isinstance(error, KafkaError | RegistryError | InvalidSchemaError)
@@ -272,8 +288,7 @@ class Sink(ConsumerRebalanceListener):
             self._must_rewind = True
             if not isinstance(error, OffsetOutOfRangeError):
                 raise
-            if self._source.topic_id(self._topic) != self._table.topic_id:
-                return  # the next commit follows a copy, or refuses the topic
+            self._check_topic()
             starts = self._source.beginning_offsets(self._names(self._reached)).items()
             if was_placed and all(start <= self._reached[name.partition] for name, start in starts):
                 raise SinkError(f"{self._topic} has lost records that were already read: {error}") from error
@@ -297,7 +312,6 @@ class Sink(ConsumerRebalanceListener):
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
         names = sorted(self._source.assignment())
         stored = self._table.offsets()
-        follow_restores(self._table, stored, self._restores_setting(), names)
         starts = self._source.beginning_offsets(names)
         ends = self._source.end_offsets(names)
         begun = {}
@@ -306,6 +320,7 @@ class Sink(ConsumerRebalanceListener):
             offset = stored.get(name.partition, 0)
             begun[name.partition] = offset
             if offset > ends[name]:
+                self._check_topic()
                 raise SinkError(
                     f"the table is at offset {offset} of {name}, which ends at {ends[name]}; choose another table"
                 )
@@ -325,8 +340,7 @@ class Sink(ConsumerRebalanceListener):
 
     def _commit(self) -> None:
         """Commits what was read, checks that the table agrees with this sink, and does the upkeep."""
-        if (topic_id := self._source.topic_id(self._topic)) != self._table.topic_id:
-            self._follow_copy(topic_id)
+        self._check_topic()
         if self._reached != self._begun:
             self._commit_pending()
         stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
@@ -339,25 +353,12 @@ class Sink(ConsumerRebalanceListener):
             self._maintain()
         self._due_s = time.monotonic() + self._every_s
 
-    def _follow_copy(self, topic_id: str) -> None:
-        """Goes on from the table's offsets in a copy of the topic, to which the address leads after a failover.
-
-        :raises SinkError: the topic with this id is no such copy
-        """
-        earlier_ids = earlier_topic_ids(topic_id, self._source.topic_settings(self._topic))
-        if self._table.topic_id not in earlier_ids:
-            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
-        logger.info("Going on from the table's offsets, because a copy has replaced %s", self._topic)
-
-        # It is not known which of the two topics each batch came from.
-        self._pending.clear()
-        self._begun = {}
-        self._reached = {}
-        self._must_rewind = True
-
-        self._topic_id = topic_id
-        self._earlier_ids = earlier_ids
-        self._open_tables()
+    def _check_topic(self) -> None:
+        """Raises `_TopicReplacedError` if the topic's offsets may belong to other records than at the start."""
+        topic_id = self._source.topic_id(self._topic)
+        restores = self._source.topic_settings(self._topic).get(RESTORES, "")
+        if topic_id != self._topic_id or restores != self._restores:
+            raise _TopicReplacedError
 
     def _commit_pending(self) -> None:
         """Offers the records and the new offsets to the table. The records are dropped even if the table refuses."""

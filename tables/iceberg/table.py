@@ -1,13 +1,14 @@
 """The Iceberg table of a sink. Rows and offsets are one commit, and the offsets in the table are the only truth.
 
 They are in the table's properties, which survive other tools' expiry of snapshots. Each snapshot's summary repeats all
-of them, because a rollback does not change properties.
+of them, because a rollback does not change properties. The restores that the topic had are always stored with them.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Mapping
+import logging
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -22,12 +23,16 @@ from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.transforms import DayTransform
 from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
 
+from ...proto.restores import RESTORES, last_restore_ms
 from ..raw import OWN
 from ..sources import source_of
 from . import SinkError
 from .change import DAY_PARTITION, Change, commit
 from .columns import arrow_columns
+from .restores import Checkpoint
 from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
+
+logger = logging.getLogger(__name__)
 
 REWRITTEN_AT: Final = "klamm.rewritten.sequence-number"
 """A property: the snapshot in which a column was replaced. The files of earlier ones lack the new column."""
@@ -36,6 +41,8 @@ _FORMAT: Final = "1"
 """The layout of the sink's own columns and properties. A sink refuses to continue a table with any other."""
 _OFFSET: Final = "klamm.offset."
 _TOPIC_ID: Final = "klamm.topic-id"
+_FIRST_TOPIC_ID: Final = "klamm.first-topic-id"
+"""The oldest topic whose offsets the table's topic continues, or else that topic itself."""
 _PROPERTIES: Final = {
     "commit.manifest-merge.enabled": "true",
     "write.metadata.delete-after-commit.enabled": "true",
@@ -61,9 +68,11 @@ class TableSettings(NamedTuple):
     prefix: str = "_"
     unwrap: bool = True
     raw: bool = False
-    earlier_ids: Collection[str] = ()
+    earlier_ids: Sequence[str] = ()
     """The topics whose offsets this one continues. The next commit takes their table over, and it then refuses their
     sinks, because those topics may have got other records at the same offsets."""
+    restores: str = ""
+    """The topic's `klamm.restores`."""
 
 
 class SinkTable:
@@ -74,7 +83,8 @@ class SinkTable:
     def __init__(self, catalog: Catalog, name: str, settings: TableSettings) -> None:
         self.name = name
         self.topic_id = settings.topic_id
-        self._earlier_ids = settings.earlier_ids
+        self._topic_ids = (settings.topic_id, *settings.earlier_ids)
+        self._restores = settings.restores
         self.prefix = settings.prefix
         self.own_names = frozenset(self.prefix + name for name in _OWN_NAMES)
         """Those of the columns that are not for fields of the values."""
@@ -117,17 +127,35 @@ class SinkTable:
         )
 
     def offsets(self) -> dict[int, int]:
-        """Reloads the table, and returns the offset of each partition.
+        """Reloads the table, and returns the offset of each partition, lowered to the end of any new restore.
 
         :raises SinkError: the table is from another topic or other settings, or its offsets are not known
         """
         self.iceberg.refresh()
         return self._offsets()
 
+    def has_new_restore(self) -> bool:
+        """Returns True if the topic was restored since the last commit of the table as it was last loaded."""
+        return self._checkpoint().restores != self._restores
+
+    def follow_restore(self) -> None:
+        """Stores the offsets that apply after a new restore. The table then refuses the sinks of the old cluster."""
+        offsets = self.offsets()
+        for partition, old_offset in self._checkpoint().offsets.items():
+            if offsets[partition] < old_offset:
+                logger.warning(
+                    "Going back from offset %d to %d of partition %d after a restore. %s keeps the lost records",
+                    old_offset,
+                    offsets[partition],
+                    partition,
+                    self.name,
+                )
+        self.commit(None, {}, {})
+
     def _check_settings(self) -> None:
         for key, wanted in (self._settings | self._row_settings).items():
             stored = self.iceberg.metadata.properties.get(key, wanted)
-            is_continued = key == _TOPIC_ID and stored in self._earlier_ids
+            is_continued = key == _TOPIC_ID and (stored in self._topic_ids or self._is_restored_from_same_topic())
             if stored != wanted and not is_continued:
                 difference = f"{self.name} has {key}={stored}, and this sink {wanted}"
                 problem = f"{difference}; use the options of its first sink, or choose another table"
@@ -136,7 +164,26 @@ class SinkTable:
                     problem = f"{cause}: {difference}; choose another table"
                 raise SinkError(problem)
 
+    def _is_restored_from_same_topic(self) -> bool:
+        """Returns True if this topic has the same origin as the table's, and was restored later.
+
+        Two restores of one directory make two topics, and neither has the id of the other.
+        """
+        properties = self.iceberg.metadata.properties
+        is_later = last_restore_ms(self._restores) > last_restore_ms(properties.get(RESTORES, ""))
+        return is_later and properties.get(_FIRST_TOPIC_ID) in self._topic_ids
+
     def _offsets(self) -> dict[int, int]:
+        checkpoint = self._checkpoint()
+        # Otherwise the sinks of two clusters would set each other back, and add the same records again and again.
+        if checkpoint.offsets and last_restore_ms(checkpoint.restores) > last_restore_ms(self._restores):
+            raise SinkError(
+                f"{self.name} has continued in another cluster, where the topic was restored later; "
+                "use the address of that cluster, or choose another table"
+            )
+        return checkpoint.offsets_after(self._restores)
+
+    def _checkpoint(self) -> Checkpoint:
         """Returns the offsets of the newest snapshot that has any, or else those in the table's properties."""
         self._check_settings()
         metadata = self.iceberg.metadata
@@ -146,12 +193,15 @@ class SinkTable:
         oldest = 0
         for snapshot in ancestors_of(current, metadata):
             if has_offsets(snapshot):
-                return {int(partition): offset for partition, offset in json.loads(snapshot.summary[OFFSETS]).items()}
+                listed = json.loads(snapshot.summary[OFFSETS])
+                offsets = {int(partition): offset for partition, offset in listed.items()}
+                return Checkpoint(offsets, snapshot.summary[RESTORES] or "")
             oldest = snapshot.sequence_number
         if any(snapshot.sequence_number > oldest and has_offsets(snapshot) for snapshot in metadata.snapshots):
             raise SinkError(f"{self.name} was rolled back to a snapshot without offsets; choose one that a sink wrote")
         stored = {key: offset for key, offset in metadata.properties.items() if key.startswith(_OFFSET)}
-        return {int(key.rpartition(".")[2]): int(offset) for key, offset in stored.items()}
+        offsets = {int(key.rpartition(".")[2]): int(offset) for key, offset in stored.items()}
+        return Checkpoint(offsets, metadata.properties.get(RESTORES, ""))
 
     def commit(
         self,
@@ -205,13 +255,14 @@ class SinkTable:
         stored = {f"{_OFFSET}{self.topic_id}.{partition}": str(offset) for partition, offset in offsets.items()}
         if undone := [key for key in self.iceberg.properties if key.startswith(_OFFSET) and key not in stored]:
             change.remove_properties(*undone)
-        change.set_properties(stored | self._settings | dict(more))
+        history = {RESTORES: self._restores, _FIRST_TOPIC_ID: self._topic_ids[-1]}
+        change.set_properties(stored | history | self._settings | dict(more))
 
     def _column(self, name: str) -> str:
         return self.prefix + name
 
     def _summary(self, offsets: Mapping[int, int]) -> dict[str, str]:
-        return {OFFSETS: json.dumps(offsets, separators=(",", ":"))}
+        return {OFFSETS: json.dumps(offsets, separators=(",", ":")), RESTORES: self._restores}
 
     @property
     def properties(self) -> Mapping[str, str]:

@@ -19,6 +19,7 @@ from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, p
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
+from .pending import offset_for_each
 from .table import REWRITTEN_AT, SinkTable, Staged, TableSettings
 
 logger = logging.getLogger(__name__)
@@ -85,6 +86,27 @@ class UpsertTable(SinkTable):
             logger.warning(LOST_ADVICE, lost_count, self.name)
         return is_committed
 
+    def follow_restore(self) -> None:
+        """Also forgets the lost deletes, which would seem to be later than new records with lower offsets."""
+        if deleted_keys := self._deleted_keys(False):
+            commit(deleted_keys.iceberg, self._forget_lost_deletes)
+        super().follow_restore()
+
+    def _forget_lost_deletes(self, change: Change) -> bool:
+        offsets = self.offsets()
+        if not self.has_new_restore():  # another sink was faster, and may already have added new deletes
+            return False
+        tasks = change.files()
+        if not tasks:
+            return False
+        columns = arrow_columns(change.table_metadata.schema())
+        files = []
+        for task in tasks:
+            deletes = conformed(change.read([task]), columns)
+            files += change.write(deletes.filter(_is_committed(deletes, self.prefix, offsets)))
+        change.snapshot(files, [task.file for task in tasks], self._summary({}))
+        return True
+
     def widen_for(self, fields: pa.Schema) -> None:
         """Rewrites the table if one of these fields has a wider type than Iceberg can give its column."""
         if wider_columns(fields, self.columns()):
@@ -111,6 +133,11 @@ class UpsertTable(SinkTable):
         return True
 
 
+def _is_committed(deletes: pa.Table, prefix: str, offsets: Mapping[int, int]) -> pa.Array:
+    """Returns true for each row of the table of deleted keys that is before these offsets of the main table."""
+    return pc.less(deletes[f"{prefix}offset"], offset_for_each(deletes[f"{prefix}partition"], offsets))
+
+
 class _Plan:
     """What one commit does to the table as it is now.
 
@@ -130,6 +157,7 @@ class _Plan:
         self._change = change
         self._rows = rows
         self._new_facts = facts
+        self._offsets = offsets
         self._large_names = [
             field.name for field in table.value_columns(rows.schema) if may_have_placeholders(field.type)
         ]
@@ -137,7 +165,7 @@ class _Plan:
 
         keys = pa.chunked_array([*facts["key"].chunks, *facts["old_key"].chunks]).drop_null().unique()
         self._stored = self._read_stored(None if pc.any(facts["is_truncate"]).as_py() else keys)
-        self._earlier_deletes = self._read_deletes(deleted_keys, keys, offsets)
+        self._earlier_deletes = self._read_deletes(deleted_keys, keys)
         earlier_facts = [*(stored.facts for stored in self._stored), self._facts_of_deletes(self._earlier_deletes)]
         self._first_new = sum(map(len, earlier_facts))
         self._facts = pa.concat_tables([*earlier_facts, facts])
@@ -201,10 +229,20 @@ class _Plan:
             positions = pc.indices_nonzero(is_wanted).cast(pa.int64())
             positions = positions.filter(pc.invert(pc.is_in(positions, deleted_positions[task.file.file_path])))
             if len(positions):
-                stored.append(_Stored(task, positions, self._facts_of(rows.take(positions))))
+                stored.append(_Stored(task, positions, self._facts_of_stored(rows.take(positions))))
         return stored
 
-    def _read_deletes(self, deleted_keys: SinkTable | None, keys: pa.Array, offsets: Mapping[int, int]) -> pa.Table:
+    def _facts_of_stored(self, rows: pa.Table) -> pa.Table:
+        """Returns facts that put these rows before all new records of their partitions.
+
+        The row of a record that a restore has lost can have a higher offset than those. It gets the table's offset
+        here, which is enough because the stored rows come first.
+        """
+        facts = self._facts_of(rows)
+        offsets = pc.min_element_wise(facts["offset"], offset_for_each(facts["partition"], self._offsets))
+        return facts.set_column(facts.schema.get_field_index("offset"), "offset", offsets)
+
+    def _read_deletes(self, deleted_keys: SinkTable | None, keys: pa.Array) -> pa.Table:
         """Returns the committed deletes of these keys, and the truncates, which have no key."""
         columns = self._rows.schema.append(pa.field(f"{self._prefix}has_new_key", pa.bool_()))
         if deleted_keys is None:
@@ -214,9 +252,7 @@ class _Plan:
         for task in reader.files():
             deletes = conformed(reader.read([task]), deleted_keys.columns())
             ids = deletes[f"{self._prefix}upsert_key"]
-            partitions = pc.index_in(deletes[f"{self._prefix}partition"], pa.array(offsets.keys(), pa.int32()))
-            ends = pa.array(offsets.values(), pa.int64()).take(partitions)
-            is_committed = pc.less(deletes[f"{self._prefix}offset"], ends)
+            is_committed = _is_committed(deletes, self._prefix, self._offsets)
             is_wanted = pc.and_(is_committed, pc.or_(ids.is_null(), pc.is_in(ids, keys.cast(ids.type))))
             tables.append(conformed(fitted(deletes.filter(is_wanted), columns), columns))
         return pa.concat_tables(tables)

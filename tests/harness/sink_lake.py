@@ -8,6 +8,7 @@ from typing import Any
 
 from harness.iceberg import read_twice
 from harness.raw_records import Record, raw_batch
+from klamm.proto.restores import Restore, last_restore_ms, with_restore
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.rows import RowMaker, RowOptions
 from klamm.tables.iceberg.table import TableSettings
@@ -22,6 +23,7 @@ class SinkLake:
         self.catalog = FolderCatalog(folder)
         self.bad_count = 0
         self.lost_count = 0
+        self.restores = ""
         self._upsert = upsert
         self._partition_count = partition_count
         self._registry = options.pop("registry", None)
@@ -29,7 +31,7 @@ class SinkLake:
         self._options = RowOptions(**defaults | options)
 
     def open(self) -> SinkTables:
-        settings = TableSettings("t", "id", unwrap=self._options.unwrap, raw=self._options.raw)
+        settings = TableSettings("t", "id", unwrap=self._options.unwrap, raw=self._options.raw, restores=self.restores)
         return SinkTables(self.catalog, "default.t", settings, upsert=self._upsert)
 
     def commit(self, *records: Record | dict[str, Any] | bytes | None, tables: SinkTables | None = None) -> None:
@@ -46,6 +48,11 @@ class SinkLake:
         assert tables.commit(rows, begun, moved, partition_count=self._partition_count)
         self.bad_count += rows.bad_count
         self.lost_count += tables.take_lost_values()
+
+    def restore(self, *ends: int) -> None:
+        """Follows a restore of the topic that has these ends."""
+        self.restores = with_restore(self.restores, Restore(last_restore_ms(self.restores) + 1, ends))
+        self.open().main.follow_restore()
 
     def table(self, name: str = "t") -> Any:
         return self.catalog.load_table(f"default.{name}")

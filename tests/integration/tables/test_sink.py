@@ -316,7 +316,7 @@ def test_mistakes_get_a_message(topic: Topic, tmp_path: Path, arguments: list[st
 
 
 @pytest.mark.parametrize("is_added_before", [True, False])
-def test_a_partition_that_a_restore_has_lost_stops_the_sink(
+def test_a_partition_that_the_backup_lacked_is_read_from_its_start(
     topic: Topic, tmp_path: Path, is_added_before: bool
 ) -> None:
     def klamm(*arguments: str) -> None:
@@ -340,8 +340,23 @@ def test_a_partition_that_a_restore_has_lost_stops_the_sink(
     topic.sink()
     add_partition(b'{"n": 2}', b'{"n": 3}')
 
-    if is_added_before:
-        with pytest.raises(SinkError, match="orders-2"):
-            topic.sink()
-    else:
-        assert [topic.sink().records, topic.sink().records] == [2, 0]
+    assert [topic.sink().records, topic.sink().records] == [2, 0]
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+def test_the_table_follows_two_restores_of_one_directory(topic: Topic, tmp_path: Path, upsert: bool) -> None:
+    def klamm(command: str) -> None:
+        arguments = (str(tmp_path / "backup"), "--topic", "orders", "--bootstrap-servers", topic.servers)
+        done = run_klamm(command, *arguments, is_known=True)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    topic.create()
+    topic.send({"n": 0}, key=b"kept")
+    klamm("backup")
+    for numbers in ([1, 2], [3]):
+        topic.admin.delete_topics(["orders"])
+        klamm("restore")
+        with Producer(bootstrap_servers=topic.servers) as topic.producer:
+            topic.send(*({"n": number} for number in numbers), key=b"new")
+        topic.sink(upsert=upsert)
+    assert sorted(topic.table().scan().to_arrow()["n"].to_pylist()) == ([0, 3] if upsert else [0, 1, 2, 3])

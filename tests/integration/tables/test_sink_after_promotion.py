@@ -25,7 +25,7 @@ def write(cluster: LocalCluster, *values: bytes) -> None:
 
 
 def values_in(lake: Path) -> list[object]:
-    rows = open_catalog(lake).load_table("default.orders").scan().to_arrow().sort_by("_offset")
+    rows = open_catalog(lake).load_table("default.orders").scan().to_arrow().sort_by("_timestamp")
     return list(rows["_value"].to_pylist())
 
 

@@ -147,6 +147,33 @@ def test_a_delete_counts_only_once_it_is_committed(tmp_path: Path) -> None:
     assert lake.read("id") == [(0,), (1,)]
 
 
+def test_new_records_replace_the_lost_ones_with_higher_offsets(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(*(row(key, 0) for key in range(5)))
+    lake.restore(1)
+    lake.commit(row(4, 1))
+    lake.commit(row(3, None))
+    assert sorted(lake.read("id", "count")) == [(0, 0), (1, 0), (2, 0), (4, 1)]
+
+
+def test_a_new_truncate_removes_the_rows_of_lost_records(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(*(Record(event("c", key), key={"id": key}) for key in range(3)))
+    lake.restore(1)
+    lake.commit(Record(event("d", 0) | {"op": "t"}), Record(event("c", 7), key={"id": 7}))
+    assert lake.read("id") == [(7,)]
+
+
+def test_a_restore_forgets_only_the_lost_deletes(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True, partition_count=2)
+    lake.commit(row(0, None, time_ms=20), row(1, 0, time_ms=20), row(1, None, time_ms=20))
+    lake.restore(1, 0)
+    lake.commit(row(1, 5, time_ms=30), row(2, None, time_ms=30))
+    lake.open().main.follow_restore()  # a slower sink
+    lake.commit(*(row(key, 9, partition=1, time_ms=10) for key in range(3)))
+    assert lake.read("id", "count") == [(1, 5)]
+
+
 def test_a_wider_type_rewrites_its_column_once(tmp_path: Path) -> None:
     def priced(key: int, price: float, precision: int, scale: int) -> Record:
         schema = struct(decimal_field("price", precision, scale), field("id", "int32"))

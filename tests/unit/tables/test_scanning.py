@@ -13,6 +13,7 @@ from typing import Any, Self
 import pyarrow as pa
 import pytest
 from klamm.client import TopicPartition, errors
+from klamm.proto.restores import Restore
 from klamm.tables import scan
 from klamm.tables.connection import Connection
 from klamm.tables.files import save
@@ -26,6 +27,7 @@ class Source:
     """Returns three offsets of each partition in a poll."""
 
     api_timeout_ms = 1000
+    restores: tuple[Restore, ...] = ()
 
     def __init__(self, *logs: Log) -> None:
         self.logs = {TopicPartition("t", number): log for number, log in enumerate(logs)}
@@ -40,6 +42,9 @@ class Source:
 
     def topic_id(self, _: str) -> str:
         return self.id
+
+    def topic_restores(self, _: str) -> tuple[Restore, ...]:
+        return self.restores
 
     def partitions_for_topic(self, _: str) -> set[int]:
         return set(range(len(self.logs)))
@@ -90,6 +95,20 @@ def test_a_scan_is_fixed_and_reads_as_its_reader_asks(source: Source) -> None:
     source.id = "second"
     with pytest.raises(errors.OffsetOutOfRangeError):
         whole.reader().read_all()
+
+
+def test_a_scan_fails_only_if_a_restore_has_lost_some_of_its_records(source: Source) -> None:
+    kept = scan("t", raw=True, offset=":10")
+    whole = scan("t", raw=True)
+    begun = whole.reader()
+    next(begun)
+    source.restores = (Restore(1, (10, 0, 4)),)
+    with pytest.raises(errors.OffsetOutOfRangeError):
+        begun.read_all()
+    with pytest.raises(errors.OffsetOutOfRangeError):
+        next(whole.reader())
+    assert len(places(kept)) == 14
+    assert len(places(scan("t", raw=True))) == 28
 
 
 def test_latest_is_the_last_record_of_each_key_in_the_range(source: Source) -> None:
