@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from ..client.structs import EARLIEST
 from ..proto.errors import OffsetNotAvailableError, OffsetOutOfRangeError
-from ..proto.identifiers import TopicPartition
+from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches
 from ..proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, batches
 from ..proto.records.codec import read_batch
@@ -70,7 +70,8 @@ def is_same_batch(theirs: RecordBatchHeader, ours: RecordBatchHeader) -> bool:
 
 def _was_compacted(header: RecordBatchHeader) -> bool:
     has_gaps = header.record_count <= header.last_offset_delta
-    return has_gaps or bool(header.attributes & DELETE_HORIZON_FLAG)
+    is_closing_marker = header.is_control and header.producer_id == NONE_ID  # a restore puts it where a batch is gone
+    return has_gaps or is_closing_marker or bool(header.attributes & DELETE_HORIZON_FLAG)
 
 
 def _common_start(migration: Migration, partition: TopicPartition) -> int:

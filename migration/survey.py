@@ -154,14 +154,19 @@ def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
         pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults, cluster, migration.tier_bytes)
         for name in sorted(names)
     ]
-    return [pair._replace(problem=pair.problem or _restore_problem(target, pair)) for pair in pairs]
+    return [pair._replace(problem=pair.problem or _restore_problem(migration, pair)) for pair in pairs]
 
 
-def _restore_problem(target: Target, pair: Pair) -> str:
+def _restore_problem(migration: Migration, pair: Pair) -> str:
     """Says why the copy cannot follow a restore of its source, or returns ""."""
     if pair.target is None or RESTORES not in pair.changes:
         return ""
-    for name, end in target.offsets(pair.partitions, LATEST).items():
+    # Only a restore from a bucket takes records from a topic that keeps its id, and it makes a new cluster. The other
+    # kinds add their note to a running log, so the copy may have got new records before it.
+    origin = source_of(pair.target.copy_of)
+    if origin is not None and origin.cluster_id == migration.source.cluster_id:
+        return ""
+    for name, end in migration.target.offsets(pair.partitions, LATEST).items():
         lost_from = common_end(pair.target.info.restores, restores_of(pair.changes[RESTORES]), name.partition)
         if lost_from is not None and lost_from < end:
             return f"the source has lost the records of {name} from offset {lost_from} on. {start_over(pair.name)}"

@@ -38,6 +38,7 @@ from klamm.proto.access_control import (
 from klamm.proto.copy_notes import NOTES, Note
 from klamm.proto.delays import PAUSED, resume_command
 from klamm.proto.errors import KafkaConfigurationError
+from klamm.proto.restores import RESTORES
 from klamm.schemas.export import Export
 from klamm.schemas.importing import import_registry
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings
@@ -347,7 +348,7 @@ def test_encryption_stops_the_plan_and_the_copy_warns_of_it(primary: Site, stand
         assert "orders-value encrypt" in standby.migrate(f"{command} {registries}", primary)
 
 
-def test_the_copier_continues_after_a_restore_of_either_side() -> None:
+def test_the_copier_continues_after_a_restore_of_either_side(tmp_path: Path) -> None:
     with new_site(bucket=True) as primary, new_site(bucket=True) as standby:
         for topic in ("orders", "invoices"):
             primary.kafka.create(topic)
@@ -356,11 +357,17 @@ def test_the_copier_continues_after_a_restore_of_either_side() -> None:
         # A record that has reached the standby, but not the primary's bucket.
         [orders] = standby.admin.describe_topics(["orders"])
         standby.admin.append_copy(ORDERS, orders.topic_id, 0, bytes(record_batch([b"newest"])))
+        assert run_klamm("backup", str(tmp_path), environment=primary.variables, is_known=True).returncode == 0
         for site in (primary, standby):
             site.cluster.stop()
             site.cluster.restore_from_bucket()
         primary.bill(b"new")
         primary.kafka.write("orders", [(None, b"of another history")])
+        primary.admin.delete_records({ORDERS: 1})  # now only the note of the restore shows the difference
+
+        # An incremental backup would skip the new records, too.
+        backup = run_klamm("backup", str(tmp_path), environment=primary.variables, is_known=True)
+        assert backup.returncode and "new directory" in backup.stderr
 
         output = standby.migrate("copy --once", primary, exit_code=1)
         assert "--again orders" in output
@@ -371,6 +378,15 @@ def test_the_copier_continues_after_a_restore_of_either_side() -> None:
         standby.migrate("promote --force *")
         assert standby.admin.list_consumer_group_offsets("billing")[ORDERS].offset == 0
         assert standby.values("orders") == [b"newest"]
+
+
+def test_a_copy_may_get_new_records_before_the_note_of_a_finished_restore(primary: Site, standby: Site) -> None:
+    primary.kafka.write("invoices", [(None, b"new")])
+    standby.migrate("copy --once", primary)
+    primary.admin.alter_configs([ConfigResource("TOPIC", "invoices", {RESTORES: f"{now_ms()}:0"})])
+    standby.migrate("copy --once", primary)
+    [copy] = standby.admin.describe_topics(["invoices"])
+    assert [restore.ends for restore in copy.restores] == [(0,)]
 
 
 def test_the_way_back(primary: Site, standby: Site, tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from klamm.proto.copy_notes import Note
 from klamm.proto.errors import KafkaError, NetworkError, OffsetOutOfRangeError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import batches, parse_header
+from klamm.proto.records.transaction_marker import closing_marker
 
 NAME = TopicPartition("orders", 0)
 SETTINGS = {"cleanup.policy": "delete", "delete.retention.ms": "0"}
@@ -150,6 +151,16 @@ def test_a_truncation_stops_the_copy_and_changes_nothing(restarts: bool, written
     running = copier(source, copy) if restarts else running
     steps(running, source, 5)
     assert running.note.stopped and copy.batches == before
+
+
+def test_the_marker_that_closes_a_restored_log_does_not_stop_the_copy() -> None:
+    source, copy = SourceLog(), CopyLog(None)
+    source.write(2)
+    steps(copier(source, copy), source, 2)
+    source.batches = [closing_marker(1, source.epoch)]
+    source.write(3)
+    steps(copier(source, copy), source, 2)
+    assert copy.end == source.end
 
 
 def test_a_source_that_is_one_record_short_is_not_caught_up() -> None:
