@@ -33,6 +33,8 @@ _FIXED: Final = {
     "group.protocol": "classic",
     "partition.assignment.strategy": "range,roundrobin",  # only an eager assignor allows `assign`
 }
+_DESTROY_BROKER: Final = -137
+"""librdkafka has forgotten its brokers, because all were down. Its older versions have no name for this code."""
 # These names are public: the underscore marks an error of the client, as opposed to one of a broker.
 _LOCAL_ERRORS: Final[Mapping[int, type[errors.KafkaError]]] = {
     ck.KafkaError._AUTO_OFFSET_RESET: errors.OffsetOutOfRangeError,
@@ -43,6 +45,7 @@ _LOCAL_ERRORS: Final[Mapping[int, type[errors.KafkaError]]] = {
     ck.KafkaError._TIMED_OUT: errors.KafkaTimeoutError,
     ck.KafkaError._TRANSPORT: errors.NodeNotReadyError,
     ck.KafkaError._ALL_BROKERS_DOWN: errors.NodeNotReadyError,
+    _DESTROY_BROKER: errors.NodeNotReadyError,
     ck.KafkaError._UNKNOWN_PARTITION: errors.UnknownTopicOrPartitionError,
 }
 # A producer that may write to no topic gets the second one when it asks for its id (KIP-679).
