@@ -2,6 +2,7 @@
 
 A restore keeps transactions intact and repeats no result. A failover may tear the transactions of its last seconds,
 and the service may repeat its work once after it. Neither may leave an order or a job without its result.
+New records take the offsets of lost ones, so the id in its key identifies a record.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from campaigns.restores.history import (
     History,
     Kind,
     OrderRow,
+    Place,
     Result,
     account_of,
     delay_s_of,
@@ -37,7 +39,8 @@ class Anomaly(StrEnum):
     LOST = "lost outside the reported seconds"
     DOUBLED = "doubled"
     MOVED = "not at its acknowledged offset"
-    OFFSET_REUSED = "an offset was given out twice"
+    OFFSET_REUSED = "an offset was given out again although its record was not lost"
+    GAP = "an offset was left out"
     MISREAD = "misread or unreadable"
     SKIPPED = "skipped by the sink"
     NO_RESULT = "done without a result"
@@ -54,8 +57,9 @@ class Finding(NamedTuple):
 def check(history: History) -> list[Finding]:
     """Returns all anomalies of a history whose readers have caught up."""
     rules = (_check_reports, _check_losses, _check_orders, _check_table, _check_invoices, _check_jobs, _check_entries)
-    history = _without_orders_of_lost_schemas(history)
-    return [finding for rule in rules for finding in rule(history)]
+    findings = [*_check_gaps(history), *_check_reused_offsets(history)]
+    readable = _without_orders_of_lost_schemas(history)
+    return findings + [finding for rule in rules for finding in rule(readable)]
 
 
 def lost_writes(history: History) -> Iterator[tuple[str, int, Ack]]:
@@ -102,30 +106,62 @@ def _check_losses(history: History) -> Iterator[Finding]:
             yield Finding(Anomaly.LOST, f"{name} {write_id}, {ack}")
 
 
+def _check_gaps(history: History) -> Iterator[Finding]:
+    places = {order.place for order in history.orders}
+    for place in sorted(places):
+        if place.offset > 0 and Place(place.partition, place.offset - 1) not in places:
+            yield Finding(Anomaly.GAP, f"before {place}")
+
+
+def _check_reused_offsets(history: History) -> Iterator[Finding]:
+    kept = {order.id for order in history.orders}
+    owners: dict[Place | None, int] = {}
+    for order_id, ack in sorted(history.acked_orders.items()):
+        previous = owners.get(ack.place)
+        owners[ack.place] = order_id
+        if previous is None:
+            continue
+        earlier_disasters = [disaster for disaster in history.disasters if disaster.struck_at < ack.at]
+        if previous in kept or not may_be_lost(previous, history.acked_orders[previous], earlier_disasters):
+            yield Finding(Anomaly.OFFSET_REUSED, f"{ack.place}, for the orders {previous} and {order_id}")
+
+
 def _check_orders(history: History) -> Iterator[Finding]:
     yield from _check_rows("order", history.orders, history.acked_orders)
-    for place, count in Counter(ack.place for ack in history.acked_orders.values()).items():
-        if count > 1:
-            yield Finding(Anomaly.OFFSET_REUSED, str(place))
 
 
 def _check_table(history: History) -> Iterator[Finding]:
     """The table outlives the clusters, so it may also have orders that they have lost."""
+    rows = _rows_without_lost_attempts(history)
     kept = {order.id for order in history.orders}
-    copied = {row.id for row in history.table}
-    places = {order.place for order in history.orders}
-    yield from _check_rows("row", [row for row in history.table if row.place in places], history.acked_orders)
+    copied = {row.id for row in rows}
+    lost = copied - kept
+    yield from _check_rows("row", rows, history.acked_orders, may_lack_schema=lost)
     for order_id in sorted(kept - copied):
         yield Finding(Anomaly.SKIPPED, f"order {order_id}")
-    for row in history.table:
-        if row.place not in places and not may_be_lost(row.id, history.acked_orders.get(row.id), history.disasters):
-            yield Finding(Anomaly.NO_INPUT, f"row {row}")
+    for order_id in sorted(lost):
+        if not may_be_lost(order_id, history.acked_orders.get(order_id), history.disasters):
+            yield Finding(Anomaly.NO_INPUT, f"row {order_id}")
 
 
-def _check_rows(name: str, rows: Collection[OrderRow], acks: Mapping[int, Ack]) -> Iterator[Finding]:
+def _rows_without_lost_attempts(history: History) -> list[OrderRow]:
+    """The sink may have read an order whose response a disaster cut off, and then the producer's retry as well."""
+    rows = list(history.table)
+    for order_id, ack in history.acked_orders.items():
+        if any(disaster.safe_until < order_id < disaster.struck_at < ack.at for disaster in history.disasters):
+            attempts = [row for row in rows if row.id == order_id]
+            if len(attempts) > 1:
+                rows.remove(next((row for row in attempts if row.place != ack.place), attempts[0]))
+    return rows
+
+
+def _check_rows(
+    name: str, rows: Collection[OrderRow], acks: Mapping[int, Ack], may_lack_schema: Collection[int] = ()
+) -> Iterator[Finding]:
     yield from _check_unique(name, (row.id for row in rows))
     for row in rows:
-        if row.cents != price_of(row.id):
+        is_excused = row.cents is None and row.id in may_lack_schema
+        if row.cents != price_of(row.id) and not is_excused:
             yield Finding(Anomaly.MISREAD, f"{name} {row}")
         if row.id in acks and acks[row.id].place != row.place:
             yield Finding(Anomaly.MOVED, f"{name} {row}, {acks[row.id]}")

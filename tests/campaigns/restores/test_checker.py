@@ -29,8 +29,8 @@ for_both_kinds = pytest.mark.parametrize("kind", Kind)
 
 def complete_history(kind: Kind = Kind.RESTORE) -> History:
     history = History([Disaster(kind, safe_until=95 * SECOND, struck_at=100 * SECOND, ended_at=110 * SECOND)])
-    for offset, write_id in enumerate((OLD, DEAD, SAFE, LAST, NEW)):
-        order = OrderRow(write_id, Place(0, offset), price_of(write_id))
+    for partition, write_id in enumerate((OLD, DEAD, SAFE, LAST, NEW)):  # so that no loss leaves a gap
+        order = OrderRow(write_id, Place(partition, 0), price_of(write_id))
         history.acked_orders[write_id] = Ack(write_id + 1, order.place)
         history.orders.append(order)
         history.table.append(order)
@@ -168,11 +168,65 @@ def test_a_deleted_key_may_not_return() -> None:
     assert anomalies(history) == {Anomaly.TORN}
 
 
-def test_the_offset_of_a_lost_order_may_not_be_given_out_again() -> None:
+def move_order(history: History, order_id: int, place: Place | None) -> None:
+    assert place is not None
+    history.acked_orders[order_id] = history.acked_orders[order_id]._replace(place=place)
+    for rows in (history.orders, history.table):
+        rows[:] = [row._replace(place=place) if row.id == order_id else row for row in rows]
+
+
+def history_with_a_reused_offset() -> History:
+    """NEW has the offset of LAST, which is left only in the table."""
     history = complete_history()
-    lose_order(history, LAST)
-    history.acked_orders[LAST] = Ack(LAST + 1, history.acked_orders[NEW].place)
+    remove(LAST, history.orders, history.invoices)
+    move_order(history, NEW, history.acked_orders[LAST].place)
+    return history
+
+
+def test_the_row_of_a_lost_order_does_not_count_for_the_new_order_at_its_offset() -> None:
+    history = history_with_a_reused_offset()
+    assert not anomalies(history)
+    remove(NEW, history.table)
+    assert anomalies(history) == {Anomaly.SKIPPED}
+
+
+def test_the_offset_of_an_order_that_is_left_may_not_be_given_out_again() -> None:
+    history = complete_history()
+    move_order(history, NEW, history.acked_orders[LAST].place)
     assert anomalies(history) == {Anomaly.OFFSET_REUSED}
+
+
+def test_an_offset_may_not_be_given_out_again_before_the_disaster() -> None:
+    history = history_with_a_reused_offset()
+    history.acked_orders[LAST + 2] = history.acked_orders[LAST]._replace(at=LAST + 3)
+    assert anomalies(history) == {Anomaly.OFFSET_REUSED}
+
+
+def test_new_orders_may_leave_no_gap() -> None:
+    history = complete_history()
+    move_order(history, NEW, Place(0, 1))
+    assert not anomalies(history)
+    move_order(history, NEW, Place(0, 2))
+    assert anomalies(history) == {Anomaly.GAP}
+
+
+@pytest.mark.parametrize(("cents", "expected"), [(None, set()), (-1, {Anomaly.MISREAD})])
+def test_the_row_of_a_lost_order_may_be_unreadable_but_not_wrong(cents: int | None, expected: set[Anomaly]) -> None:
+    history = history_with_a_reused_offset()
+    history.table = [row._replace(cents=cents) if row.id == LAST else row for row in history.table]
+    assert anomalies(history) == expected
+
+
+@pytest.mark.parametrize("first_offset", [0, 5])
+def test_only_an_order_that_was_retried_after_a_disaster_may_have_a_second_row(first_offset: int) -> None:
+    history = complete_history()
+    (order,) = (order for order in history.orders if order.id == LAST)
+    history.table.append(order._replace(place=Place(order.place.partition, first_offset)))
+    assert Anomaly.DOUBLED in anomalies(history)
+    history.acked_orders[LAST] = Ack(NEW, order.place)
+    assert not anomalies(history)
+    history.table.append(order)
+    assert anomalies(history) == {Anomaly.DOUBLED}
 
 
 def test_an_order_must_keep_its_offset() -> None:
