@@ -247,6 +247,14 @@ def java(job: Job) -> None:
 
 
 @job_in("builds")
+def processors(job: Job) -> None:
+    """Spark, quixstreams and Kafka Streams after restores and a failover."""
+    for program in JAVA:
+        job.require(program)
+    job.tests(workers=1)
+
+
+@job_in("builds")
 def readme(job: Job) -> None:
     """The commands of the README and the install page, in new environments."""
     job.tests(workers=2)

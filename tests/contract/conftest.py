@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import gc
+import os
 import re
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from benchmarks.apache_kafka import ApacheKafka
+from contract.frameworks.installation import Frameworks
 from contract.kafka_tools import NoKafkaToolsError
 from klamm.deploy.local import LocalCluster
 
@@ -73,6 +76,12 @@ def kafka() -> Iterator[ApacheKafka]:
     with closing(node):
         node.start()
         yield node
+
+
+@pytest.fixture(scope="session")
+def frameworks(tmp_path_factory: pytest.TempPathFactory) -> Frameworks:
+    """Installs frameworks into a temporary folder. To keep them, name a folder in FRAMEWORKS_FOLDER."""
+    return Frameworks(Path(os.environ.get("FRAMEWORKS_FOLDER") or tmp_path_factory.mktemp("frameworks")))
 
 
 @pytest.fixture

@@ -35,6 +35,7 @@ JOB_OF_FOLDER: Final = {
     "benchmarks": "tools",
     "campaigns": "tools",
     "contract": "clients",
+    "contract/processors": "processors",
     "integration/cluster": "cluster",
     "integration/console": "console",
     "integration/operations": "operations",
