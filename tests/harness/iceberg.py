@@ -42,6 +42,7 @@ def duckdb_with_iceberg() -> Any:
 
 def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = None) -> list[tuple[Any, ...]]:
     """Returns the rows of a table's folder or metadata file by partition and offset, if DuckDB and polars agree."""
+    order = ("_partition", "_offset", "_timestamp")  # after a restore, a new row can have the offset of a lost one
     with duckdb_with_iceberg().cursor() as connection:
         if s3:
             connection.execute(
@@ -50,9 +51,9 @@ def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = 
                 "use_ssl false, url_style 'path')"
             )
         names = ", ".join(f'"{name}"' for name in columns)
-        first = connection.sql(f"select {names} from iceberg_scan('{where}') order by _partition, _offset")
+        first = connection.sql(f"select {names} from iceberg_scan('{where}') order by {', '.join(order)}")
         rows = polars.DataFrame(first.to_arrow_table()).rows()
-    second = polars.scan_iceberg(str(where), storage_options=s3).sort("_partition", "_offset").select(columns).collect()
+    second = polars.scan_iceberg(str(where), storage_options=s3).sort(*order).select(columns).collect()
     assert rows == second.rows(), "DuckDB and polars disagree"
     return list(rows)
 
