@@ -71,10 +71,12 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
         if any(config.name == BINDING and config.value for config in resource.configs):
             refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
             yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
-        # Schema ids and the epochs of all groups follow this note. Some tools send back all settings unchanged.
+        # Sinks, schema ids and the epochs of all groups follow this note. Some tools send back all settings unchanged.
         restores = image.topic_overrides(resource.resource_name).get(RESTORES, "")
-        if any(config.name == RESTORES and config.value not in ("", restores) for config in resource.configs):
-            yield FurtherRight(*on_cluster, f"To set {RESTORES}, you need Alter on the cluster")
+        for config in resource.configs:
+            new_value = "" if config.operation == ALTER_CONFIG_DELETE else config.value
+            if config.name == RESTORES and new_value != restores:
+                yield FurtherRight(*on_cluster, f"To change {RESTORES}, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
             if names_author(resource, config):

@@ -192,3 +192,18 @@ def test_the_owner_of_a_topic_cannot_invent_restores_but_may_repeat_them() -> No
 
     restored = image.replay([config_record(CONFIG_RESOURCE_TOPIC, "orders", RESTORES, "9:0")], image.end_offset)
     assert error_of(alter, restored, ON) is None
+
+
+@pytest.mark.parametrize(
+    ("operation", "value"), [(pb.ALTER_CONFIG_SET, ""), (pb.ALTER_CONFIG_DELETE, ""), (pb.ALTER_CONFIG_DELETE, "9:0")]
+)
+def test_the_owner_of_a_topic_cannot_remove_its_restores(operation: Any, value: str) -> None:
+    image = image_with(Operation.ALL, ResourceType.TOPIC, "orders")
+    restored = image.replay([config_record(CONFIG_RESOURCE_TOPIC, "orders", RESTORES, "9:0")], image.end_offset)
+    alter = pb.Command(principal="User:ann")
+    resource = alter.incremental_alter_configs.resources.add(
+        resource_type=CONFIG_RESOURCE_TOPIC, resource_name="orders"
+    )
+    resource.configs.add(name=RESTORES, value=value, operation=operation)
+    assert error_of(alter, restored, ON) is CLUSTER
+    assert error_of(alter, image, ON) is None
