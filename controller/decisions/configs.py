@@ -310,7 +310,7 @@ def _raised_epochs(image: MetadataImage, records: list[MetadataRecord]) -> Itera
         floor = id_floor(last_restore_ms(config.value))
         for partition in image.topics[config.resource_name].partitions:
             if partition.leader is None:
-                continue  # its election relies on `last_led_epoch`, and begins a new epoch anyway
+                continue  # its election relies on `last_led_epoch`, and then raises the epoch itself
             leader_epoch = LeaderEpoch(max(partition.leader_epoch, floor) + 1)
             partition_epoch = PartitionEpoch(partition.partition_epoch + 1)
             yield replace(partition, leader_epoch=leader_epoch, partition_epoch=partition_epoch).to_record()

@@ -31,6 +31,7 @@ from ...proto import command_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
+from ...proto.restores import id_floor, last_restore_ms
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
@@ -191,6 +192,9 @@ class PartitionChange:
         removed = not set(old.replicas) <= set(target.replicas)
         bump = target.leader != old.leader or removed or self.new_leader_epoch or target.is_unclean
         leader_epoch = LeaderEpoch(old.leader_epoch + bump)
+        if old.leader is None and target.leader is not None:  # it may have had none when a restore was noted (rule 51)
+            floor = id_floor(last_restore_ms(self.config.klamm_restores))
+            leader_epoch = LeaderEpoch(max(leader_epoch, floor + 1))
         return PartitionImage(
             topic_id=old.topic_id,
             partition=old.partition,

@@ -12,6 +12,7 @@ from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.restores import id_floor
 
 TOPIC = metadata_pb2.CONFIG_RESOURCE_TOPIC
 BROKER = metadata_pb2.CONFIG_RESOURCE_BROKER
@@ -281,3 +282,16 @@ def test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged() -> None:
     assert authors_after(ann, {DEAD_LETTER_TOPIC: "dlq.g"}, replace=True) == (ann, "")
     authors_after(ann, {DEAD_LETTER_TOPIC: None})
     assert not cluster.image.group_overrides("g")
+
+
+@pytest.mark.rules("51")
+def test_a_partition_without_a_leader_gets_the_epoch_of_a_restore_at_its_election() -> None:
+    restored_ms = 1_800_000_000_000
+    cluster = cluster_of(1)
+    cluster.create_topic("a", 1, 1)
+    cluster.fence(1)
+    leaderless = cluster.partition("a")
+    assert cluster.configure("a", klamm_restores=f"{restored_ms}:0").error_code == 0
+    assert cluster.partition("a") == leaderless
+    cluster.unfence(1)
+    assert cluster.partition("a").leader_epoch > id_floor(restored_ms)
