@@ -64,6 +64,9 @@ def promote_as_they_are(target: Target, chosen: Selection, *, is_complete: bool 
     changes = {name: _final_settings(name, topics) for name in copies}
 
     promotion = Promotion(promoted=sorted(copies), promoted_before=sorted(topics.keys() - copies.keys()))
+    if not is_complete:  # an interrupted run has not shown its ends
+        forced_before = [name for name in promotion.promoted_before if _was_forced(topics[name])]
+        promotion.ends = {name: topics[name].info.restores[-1].ends for name in forced_before}
     promotion.warnings += dict.fromkeys(_noted_warnings(target, copies))
     for topic in copies.values():
         if warning := _expiring(target, topic):
@@ -83,6 +86,14 @@ def promote_as_they_are(target: Target, chosen: Selection, *, is_complete: bool 
     # This comes last, because until now a running copier could have brought another transaction.
     promotion.warnings += _abort_copied_transactions(target, topics)
     return promotion
+
+
+def _was_forced(promoted: TargetTopic) -> bool:
+    """Returns True if a topic's last restore is its promotion, and not an earlier one of its source."""
+    if not promoted.info.restores:
+        return False
+    restore = promoted.info.restores[-1]
+    return all(restore.end_of(name.partition) >= offset for name, offset in promoted.promoted_at.items())
 
 
 def _ends_of(target: Target, copy: TargetTopic) -> tuple[int, ...]:

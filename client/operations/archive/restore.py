@@ -108,6 +108,7 @@ async def restore(
             if topic.name in missing:
                 own = {**topic.settings, **(_NO_RETENTION if keep_records else {})}
                 count = await parts[topic.name].run(own, factor)
+            if topic.name in missing or parts[topic.name].was_finished:
                 restored.ends[topic.name] = saved_topics[topic.name].ends
             if await parts[topic.name].loses_records():
                 restored.expired.append(topic.name)

@@ -11,7 +11,7 @@ class Restored:
 
     topics: int = 0
     records: int = 0
-    ends: dict[str, tuple[int, ...]] = field(default_factory=dict)  # of the partitions of each topic that it has filled
+    ends: dict[str, tuple[int, ...]] = field(default_factory=dict)  # of each topic that this or an earlier run filled
     groups: int = 0
     acls: int = 0
     acls_left_out: int = 0  # because the cluster has no authorizer

@@ -50,6 +50,12 @@ class TopicRestore:
         """False if the cluster already has the records, so that `run` must not be called."""
         return self._state is not TargetState.COMPLETE
 
+    @property
+    def was_finished(self) -> bool:
+        """True if an earlier run has restored the topic. It may have been interrupted before it showed the ends."""
+        restores = () if self._target is None else self._target.restores
+        return bool(restores) and restores[-1].ends == self._saved.ends
+
     async def run(self, settings: dict[str, str], replication_factor: int) -> int:
         """Gives the topic these settings, fills it, and opens it for producers. Returns the number of new records.
 

@@ -162,8 +162,9 @@ def test_it_is_not_healthy_without_a_copier(primary: Site, standby: Site) -> Non
 @pytest.mark.rules("51")
 def test_a_forced_promotion_notes_its_ends_once_and_raises_the_epochs(primary: Site, standby: Site) -> None:
     standby.migrate("copy --once", primary)
+    assert "orders: 0=10" in standby.migrate("promote --force orders")
+    standby.kafka.write("orders", [(None, b"new")])
     assert "orders: 0=10" in standby.migrate("promote --force *")
-    standby.migrate("promote --force *")
     (topic,) = standby.admin.describe_topics(["orders"])
     assert [restore.ends for restore in topic.restores] == [(10,)]
     assert topic.partitions[0].leader_epoch > 1_000_000

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from klamm.client import AsyncAdmin, NewTopic, TopicInfo
+from klamm.client.operations.archive.restore import restore
 from simulator.lone_client import simulate_client
 from simulator.worlds import bucket_backup
 from simulator.worlds.bucket_backup import Cluster
@@ -82,7 +83,9 @@ def test_each_restore_adds_one_note_even_if_it_is_run_again(count: int, tmp_path
             await me.restore()
             await restart_all(world)
             notes = (await described(me)).restores
-            assert await me.restore() == 0
+            again = await restore(me.folder, **me.settings)
+            assert again.records == 0
+            assert again.ends == {"orders": notes[-1].ends}
             assert (await described(me)).restores == notes
             assert await me.log() == before
             await me.write([number])
