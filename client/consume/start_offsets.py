@@ -10,7 +10,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Final
 
 from ...proto.errors import KafkaError, NoOffsetForPartitionError
 from ...proto.identifiers import TopicPartition
@@ -24,9 +23,6 @@ from .positions import PartitionPosition
 from .subscription import Subscription
 
 logger = logging.getLogger(__name__)
-
-_RESTORE_WARNING_MS: Final = 7 * 24 * 3600 * 1000
-"""By default, a group that stays away for longer loses its offsets even without a restore."""
 
 
 @dataclass(slots=True)
@@ -47,6 +43,7 @@ class StartOffsets:
         self._assignment = assignment
         self._topics: dict[str, _TopicAtStart] = {}
         self._is_complete = False  # True if a topic that is not in `_topics` was created after the subscription
+        self._warned_topics: set[str] = set()
 
     def start(self, position: PartitionPosition) -> None:
         """Moves a position to where `auto_offset_reset` says. The caller holds the lock."""
@@ -135,20 +132,23 @@ class StartOffsets:
         return None if topic is None else Origin(cache.cluster_id or "", topic)
 
     def _warn_of_restore(self, partition: TopicPartition, origin: Origin | None) -> None:
-        """Warns a group that starts at the end of a restored topic. One that the backup lacked looks like a new one."""
+        """Warns a group that starts at the end of a restored topic, once for each topic.
+
+        A group that the backup lacked looks like a new one, which must neither fail nor get old records.
+        """
         if self._config.group_id is None or origin is None or not origin.topic.restores:
             return
-        restore = origin.topic.restores[-1]
-        restored_end = restore.end_of(partition.partition)
-        is_recent = self._cluster.clock.wall_ms() - restore.time_ms < _RESTORE_WARNING_MS
-        if is_recent and self._end_offset(partition) != restored_end:
-            logger.warning(
-                "no_offset_after_restore group=%s partition=%s: the group starts at the end; if it existed before the "
-                "restore, move it to offset %d with `klamm groups reset-offsets`, or it misses the records since then",
-                self._config.group_id,
-                partition,
-                restored_end,
-            )
+        restored_end = origin.topic.restores[-1].end_of(partition.partition)
+        if self._end_offset(partition) == restored_end or partition.topic in self._warned_topics:
+            return
+        self._warned_topics.add(partition.topic)
+        logger.warning(
+            "no_offset_after_restore group=%s topic=%s: the group starts at the end, which is right if it is new. "
+            "If it existed before the restore, it misses the records since then: stop it, and move it with "
+            "`klamm groups reset-offsets` to the restored ends, which `klamm topics describe` shows",
+            self._config.group_id,
+            partition.topic,
+        )
 
     def _end_offset(self, partition: TopicPartition) -> int | None:
         at_start = self._topics.get(partition.topic)

@@ -10,7 +10,8 @@ New records continue there, so they take the offsets of lost ones. To make sure 
   1. Stop all consumers of these topics.
   2. Delete the local state of stream processors.
   3. Before the producers start, lower each checkpoint outside of Klamm (Spark, Flink) that is beyond these ends.
-`klamm topics describe` shows the ends later, also for topics that an interrupted run has finished."""
+If a queue is missing, run `klamm queues setup` before its workers start. Start a missing group before the producers.
+`klamm topics describe` shows the ends later."""
 
 
 def ends_text(ends: Sequence[int]) -> str:

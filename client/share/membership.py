@@ -66,6 +66,7 @@ class Membership:
         self._logins: set[asyncio.Task[None]] = set()  # one for each stream
         self._has_left = False
         self._cluster_id: str | None = None  # of the cluster in which it has joined last
+        self._checked_topics: set[str] = set()  # by `_warn_of_restores`
 
     async def subscribe(self, topics: Sequence[str]) -> None:
         """Joins with these topics, and stays a member. After an error, an earlier subscription goes on.
@@ -207,6 +208,7 @@ class Membership:
         address = self._choose(subscription)
         if self._cluster_id not in (None, cluster_id):
             await self._check_queue_was_kept(subscription)
+        await self._warn_of_restores(subscription)
         timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
         subscription.generation += 1
         own = pb.Subscription(resume_key=uuid.uuid4().hex)
@@ -227,22 +229,44 @@ class Membership:
 
         :raises IllegalStateError: the cluster lacks the group, or its progress in one of the topics
         """
-        request = DescribeShareGroupOffsetsRequest(group_id=subscription.group, all_partitions=True)
-        coordinator = CoordinatorClient(self._cluster, subscription.group)
-        try:
-            response = await coordinator.call("DescribeShareGroupOffsets", request, _JOIN_MS_MAX)
-        finally:
-            await coordinator.close()
-        if response.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
-            raise error_for(response.error_code, response.error_message)
-
-        kept_topics = {partition.topic for partition in response.partitions}
+        kept_topics = await self._topics_with_progress()
         existing_topics = set(filter(self._cluster.cache.topic, subscription.topics))
         if not kept_topics or not kept_topics.issuperset(existing_topics):
             raise IllegalStateError(
                 f"another cluster has taken over, and lacks the progress of the queue {subscription.group!r}; when the "
                 "restore has finished, run `klamm queues setup` again, and restart this worker"
             )
+
+    async def _warn_of_restores(self, subscription: pb.Subscription) -> None:
+        """Warns if the group is about to begin in a restored topic.
+
+        To a worker that has just started, a queue that the backup lacked looks like a new one, which must not fail.
+        """
+        topics = filter(None, map(self._cluster.cache.topic, subscription.topics))
+        restored_topics = {topic.name for topic in topics if topic.restores} - self._checked_topics
+        if not restored_topics:
+            return
+        for name in sorted(restored_topics - await self._topics_with_progress()):
+            logger.warning(
+                "no_offset_after_restore group=%s topic=%s: by default the queue starts at the end, which is right if "
+                "it is new. If it existed before the restore, it skips the waiting jobs: stop its workers, and run "
+                "`klamm queues setup` and `klamm queues reset`",
+                subscription.group,
+                name,
+            )
+        self._checked_topics |= restored_topics
+
+    async def _topics_with_progress(self) -> set[str]:
+        """Returns the topics in which the group has start offsets."""
+        request = DescribeShareGroupOffsetsRequest(group_id=self._config.group_id, all_partitions=True)
+        coordinator = CoordinatorClient(self._cluster, self._config.group_id)
+        try:
+            response = await coordinator.call("DescribeShareGroupOffsets", request, _JOIN_MS_MAX)
+        finally:
+            await coordinator.close()
+        if response.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
+            raise error_for(response.error_code, response.error_message)
+        return {partition.topic for partition in response.partitions}
 
     def _choose(self, subscription: pb.Subscription) -> BrokerAddress:
         """Returns a random leader, so that members spread as partitions do, or any broker if all leaders failed."""

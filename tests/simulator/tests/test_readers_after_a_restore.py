@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, AsyncShareConsumer, ConsumerRecord
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, AsyncShareConsumer, ConsumerRecord, NewTopic
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.proto.errors import (
@@ -23,6 +23,7 @@ from klamm.proto.errors import (
     OffsetOutOfRangeError,
     TransactionAbortableError,
 )
+from klamm.proto.restores import RESTORES
 from simulator.worlds import bucket_backup
 from simulator.worlds.cluster import ControllerNode
 from simulator.worlds.restore import as_client, empty_cluster, machine_of, start
@@ -282,3 +283,40 @@ def test_a_worker_stops_if_the_backup_lacks_its_queue(run: Run) -> None:
                 await anext(worker)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("is_set_up", [True, False])
+def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs_or_is_warned(
+    run: Run, is_set_up: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario(disaster: Disaster) -> None:
+        await disaster.back_up()
+        await disaster.strike()
+        if is_set_up:  # as Django and Dramatiq do at each start
+            await disaster.cluster.admin(lambda admin: admin.ensure_queue("g", topics=["t"]))
+        async with AsyncShareConsumer("t", group_id="g", **disaster.servers) as worker:
+            await disaster.cluster.write(range(200, 201))
+            expected = [*KEPT, *NEW, 200] if is_set_up else [200]
+            for number in expected:
+                job = await anext(worker)
+                assert int(job.value) == number
+                job.accept()
+
+    run(scenario)
+    assert caplog.text.count("no_offset_after_restore") == (0 if is_set_up else 1)
+
+
+def test_a_group_is_warned_once_for_each_topic_however_old_the_restore_is(caplog: pytest.LogCaptureFixture) -> None:
+    async def consume(servers: Any) -> None:
+        async with AsyncProducer(bootstrap_servers=servers) as producer:
+            for partition in range(2):
+                await producer.send("t", b"skipped", partition=partition)
+        async with AsyncConsumer("t", group_id="g", bootstrap_servers=servers) as consumer:
+            assert not await consumer.getmany(timeout_ms=10_000)
+
+    async def scenario(cluster: bucket_backup.Cluster) -> None:
+        await cluster.admin(lambda admin: admin.create_topics([NewTopic("t", 2, topic_configs={RESTORES: "1:0,0"})]))
+        await as_client(cluster.world, consume(cluster.world.bootstrap_servers))
+
+    bucket_backup.run(scenario)
+    assert caplog.text.count("no_offset_after_restore") == 1
