@@ -456,5 +456,6 @@ class TransactionManager:
 
     def _fenced_error(self) -> ProducerFencedError:
         return ProducerFencedError(
-            f"another producer with transactional_id={self.transactional_id!r} has taken over; close this one"
+            f"another producer with transactional_id={self.transactional_id!r} has taken over, or the cluster was "
+            "restored from its bucket; close this producer"
         )

@@ -21,6 +21,7 @@ from klamm.proto.errors import (
     IllegalStateError,
     KafkaError,
     OffsetOutOfRangeError,
+    ProducerFencedError,
     TransactionAbortableError,
 )
 from klamm.proto.restores import RESTORES
@@ -207,6 +208,23 @@ def test_the_offsets_of_lost_records_cannot_be_committed(run: Run, is_member: bo
 
             assert await read(consumer, len(NEW) - 1) == list(NEW[1:])
             await consumer.commit({T: LOST.stop})
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("run", ["bucket"], indirect=True)
+def test_a_producer_that_a_restore_has_fenced_names_that_cause(run: Run) -> None:
+    async def scenario(disaster: Disaster) -> None:
+        async with AsyncProducer(**disaster.servers, transactional_id="x") as producer:
+            await producer.init_transactions()
+            await disaster.back_up()
+            await disaster.strike()
+            await producer.begin_transaction()
+            await producer.send("t", b"0")
+            with pytest.raises(TransactionAbortableError):
+                await producer.commit_transaction()
+            with pytest.raises(ProducerFencedError, match="restored"):
+                await producer.abort_transaction()
 
     run(scenario)
 
