@@ -188,7 +188,7 @@ def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
             reasons.append(f"{name} has an open transaction at the source; wait until it has ended or timed out")
 
     earlier_offsets = {group.name: group.offsets for group in first.groups}
-    way_out = "stop it, or delete its offsets there"
+    way_out = "stop it and wait until its sessions have timed out, or delete its offsets there"
     running = [group for group in now.groups if group.has_members or group.offsets != earlier_offsets.get(group.name)]
     reasons.extend(f"the group {group.name} is still running at the source; {way_out}" for group in running)
     return reasons

@@ -8,7 +8,7 @@ import json
 import os
 import sys
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from itertools import chain
@@ -146,6 +146,11 @@ class Manifest:
             )
             for entry in self.acls
         ]
+
+    def groups_that_read(self, topics: Collection[str]) -> set[str]:
+        """Returns the ids of the consumer groups and share groups that have offsets in one of these topics."""
+        saved: dict[str, Sequence[Sequence[Any]]] = {**self.groups, **self.share_groups}
+        return {group_id for group_id, rows in saved.items() if any(row[0] in topics for row in rows)}
 
     def client_quotas(self) -> list[ClientQuota]:
         """Returns the saved quotas.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -12,6 +12,7 @@ from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaCo
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
+from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
@@ -19,7 +20,7 @@ from .restore_target import examine_target
 from .restored import Restored
 from .rights import note_missing_rights, restore_quotas, restore_rights
 from .saved_topic import SavedTopic
-from .settings import restore_cluster_settings, restore_settings
+from .settings import restore_cluster_settings, restore_settings, settings_of_readers
 from .share_groups import restore_share_groups
 from .topic_restore import TopicRestore
 
@@ -61,12 +62,13 @@ async def restore(
     missing = set(topics) - {topic.name for topic in manifest.topics}
     if missing:
         raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
-    chosen = _chosen(manifest, topics, with_schemas)
     if alone := [topic.name for topic in manifest.topics if topic.name in topics and BINDING in topic.settings]:
         raise KafkaConfigurationError(f"{alone[0]} has delayed records, which come back with their topic; name that")
     reading: dict[str, Any] = {"client_id": "klamm-restore", **settings, **READING}
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
         there = {topic.name: topic for topic in await admin.describe_topics()}
+        names = _with_dead_letter_topics(manifest, topics, there)
+        chosen = _chosen(manifest, names, with_schemas)
         saved_topics = {topic.name: SavedTopic(archive, topic) for topic in chosen}
         parts = {}
         for name, saved in saved_topics.items():
@@ -117,8 +119,7 @@ async def restore(
             on_progress(f"{topic.name}: {count} records")
         logs = {partition: log for saved in saved_topics.values() for partition, log in saved.offsets.items()}
         await _restore_groups(admin, manifest, logs, missing, restored)
-        if not topics:
-            await restore_settings(admin, manifest, restored)
+        await restore_settings(admin, settings_of_readers(manifest, names), restored)
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
         await restore_share_groups(admin, manifest.share_groups, logs, missing, restored)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
@@ -128,6 +129,15 @@ async def restore(
         if with_rights or (is_elsewhere and not topics):  # last, because they would slow the restore down
             await restore_quotas(admin, manifest, restored, replaces=with_rights)
         return restored
+
+
+def _with_dead_letter_topics(manifest: Manifest, names: Collection[str], there: Mapping[str, TopicInfo]) -> set[str]:
+    """Adds the missing dead-letter topics of these topics' queues, without which brokers refuse their settings."""
+    if not names:
+        return set()
+    needed = {own.get(DEAD_LETTER_TOPIC, "") for own in settings_of_readers(manifest, names).values()}
+    present = {name for name, topic in there.items() if not topic.is_copy}  # an interrupted restore leaves a copy
+    return {*names, *(needed - present)}
 
 
 def _chosen(manifest: Manifest, names: Collection[str], with_schemas: bool) -> list[ArchivedTopic]:
@@ -233,15 +243,14 @@ async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collectio
 
     :raises KafkaConfigurationError: a group with offsets in one of these topics has members
     """
-    saved: dict[str, Sequence[Sequence[Any]]] = {**manifest.groups, **manifest.share_groups}
-    wanted = [group_id for group_id, rows in saved.items() if any(row[0] in topics for row in rows)]
+    wanted = sorted(manifest.groups_that_read(topics))
     known = {listing.group_id for listing in await admin.list_consumer_groups(complete=bool(wanted))}
     described = await admin.describe_consumer_groups([group_id for group_id in wanted if group_id in known])
     busy = sorted(group_id for group_id, group in described.items() if group.members)
     if busy:
         raise KafkaConfigurationError(
             f"consumers of {', '.join(busy)} are running, so the offsets of these groups cannot be restored; stop them "
-            "first"
+            "first. One that was killed counts as running until its session times out, by default after 45 seconds"
         )
 
 

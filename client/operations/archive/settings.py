@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from ....proto.errors import KafkaError, KafkaTimeoutError
@@ -53,9 +53,16 @@ async def restore_cluster_settings(admin: AsyncAdmin, manifest: Manifest, restor
         await _try_to_set(admin, ConfigResource(ConfigResourceType.BROKER, "", {name: value}), restored)
 
 
-async def restore_settings(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
-    """Restores the settings of groups. A group that already has settings in the cluster keeps them."""
-    saved = manifest.group_settings
+def settings_of_readers(manifest: Manifest, topics: Collection[str]) -> Mapping[str, Mapping[str, str]]:
+    """Returns the saved settings of the groups that read these topics, or of all groups if no topic is given."""
+    if not topics:
+        return manifest.group_settings
+    readers = manifest.groups_that_read(topics)
+    return {group_id: own for group_id, own in manifest.group_settings.items() if group_id in readers}
+
+
+async def restore_settings(admin: AsyncAdmin, saved: Mapping[str, Mapping[str, str]], restored: Restored) -> None:
+    """Restores these settings, by group id. A group that already has settings in the cluster keeps them."""
     there = await admin.list_config_resources([ConfigResourceType.GROUP]) if saved else []
     for name in sorted(saved.keys() - {resource.name for resource in there}):
         await _try_to_set(admin, ConfigResource(ConfigResourceType.GROUP, name, safe_to_copy(saved[name])), restored)

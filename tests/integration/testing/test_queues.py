@@ -25,7 +25,7 @@ from harness.klamm_command import run_klamm
 from harness.sample_project import write_files
 from harness.samples import sample
 from harness.waiting import PROMPT_MS, WAIT_MS
-from klamm.client import Admin, Job, KafkaError, Producer, ShareConsumer
+from klamm.client import Admin, ConfigResourceType, Job, KafkaError, Producer, ShareConsumer
 from klamm.client.operations.archive import backup
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
@@ -255,6 +255,26 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
             with next(consumer) as job:
                 assert job.value == value
     queue.wait_drained()
+
+
+def test_a_queue_that_is_restored_with_its_topic_keeps_its_dead_letters(klamm: Kit, tmp_path: Path) -> None:
+    servers = klamm.grpc_bootstrap_servers
+    with Admin() as admin:
+        admin.ensure_queue("mailers", topics=["mails"], delays=False)
+        admin.ensure_queue("unrelated", delays=False)
+    klamm.topic("mails").seed(["bad"])
+    asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
+    klamm.reset()
+
+    asyncio.run(restore(tmp_path, ["mails"], bootstrap_servers=servers))
+
+    with Admin() as admin:
+        assert [group.name for group in admin.list_config_resources([ConfigResourceType.GROUP])] == ["mailers"]
+    with worker() as consumer:
+        next(consumer).reject()
+    queue = Queue(klamm.core.client, "mailers")
+    queue.wait_drained()
+    assert [letter.record.text for letter in queue.dead_letters()] == ["bad"]
 
 
 def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topic(klamm: Kit) -> None:
