@@ -63,6 +63,7 @@ def decide_and_note(subject: str, step: Step, ended: list[tuple[str, int]], stat
     ended.clear()
     if isinstance(step, Delete) and step.permanent:
         leaving = {each.version: each for each in state.versions(subject, deleted=True)}
+        assert step.version is None or step.version in leaving, "a version is gone before its delete has counted"
         versions = list(leaving.values()) if step.version is None else [leaving[step.version]]
         places = ((each.context, each.id) for each in versions)
         ended += (place for place in places if all(each in versions for each in state.with_id(*place)))
