@@ -53,10 +53,11 @@ class Frameworks:
     def class_path(self, name: str) -> str:
         if shutil.which("mvn") is None:
             pytest.skip("there is no Maven")
-        folder, pom = self._folder / f"{name}-jars", self._folder / f"{name}.xml"
+        folder = self._folder / f"{name}-jars"
+        pom = self._folder / f"{name}.xml"
         if not (folder / "complete").exists():
             ids = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
-            needed = "".join(f"<dependency>{ids.format(*each.split(':'))}</dependency>" for each in JARS[name])
+            needed = "".join(f"<dependency>{ids.format(*jar.split(':'))}</dependency>" for jar in JARS[name])
             own = f"<modelVersion>4.0.0</modelVersion>{ids.format('klamm', name, 1)}"
             pom.write_text(f"<project>{own}<dependencies>{needed}</dependencies></project>")
             subprocess.run(["mvn", "-q", "-B", "-f", pom, COPY, f"-DoutputDirectory={folder}"], check=True)

@@ -139,7 +139,8 @@ def test_the_copy_equals_the_source_whatever_fails_and_however_many_copiers_run(
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("written_again", [[], [2], [2, 2], [2, 2, 2], [5]])
 def test_a_truncation_stops_the_copy_and_changes_nothing(restarts: bool, written_again: list[int]) -> None:
-    source, copy = SourceLog(), CopyLog(None)
+    source = SourceLog()
+    copy = CopyLog(None)
     running = copier(source, copy)
     for _ in range(3):
         source.write(2)
@@ -154,7 +155,8 @@ def test_a_truncation_stops_the_copy_and_changes_nothing(restarts: bool, written
 
 
 def test_the_marker_that_closes_a_restored_log_does_not_stop_the_copy() -> None:
-    source, copy = SourceLog(), CopyLog(None)
+    source = SourceLog()
+    copy = CopyLog(None)
     source.write(2)
     steps(copier(source, copy), source, 2)
     source.batches = [closing_marker(1, source.epoch)]
@@ -164,7 +166,8 @@ def test_the_marker_that_closes_a_restored_log_does_not_stop_the_copy() -> None:
 
 
 def test_a_source_that_is_one_record_short_is_not_caught_up() -> None:
-    source, copy = SourceLog(), CopyLog(None)
+    source = SourceLog()
+    copy = CopyLog(None)
     for _ in range(2):
         source.write(1)
     steps(copier(source, copy), source, 2)
@@ -174,7 +177,8 @@ def test_a_source_that_is_one_record_short_is_not_caught_up() -> None:
 
 
 def test_old_message_formats_are_refused() -> None:
-    source, copy = SourceLog(), CopyLog(None)
+    source = SourceLog()
+    copy = CopyLog(None)
     source.write(1)
     source.batches[0] = source.batches[0][:16] + b"\1" + source.batches[0][17:]
     steps(running := copier(source, copy), source, 1)
