@@ -33,8 +33,8 @@ _LOG_INTERVAL_S: Final = 60.0
 _FAILING_SECONDS_MAX: Final = 0.5
 _SIGNS: Final = ("handshake", "verification", "socket closed")
 """In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes."""
-_GIVEN_UP: Final = "endpoint closing"
-"""gRPC's words for a handshake that it has ended itself, as happens when the server stops during it."""
+_GIVEN_UP: Final = ("endpoint closing", "handshaker shutdown", "handshake timed out")
+"""gRPC's words for a handshake that it has ended itself, because the server stopped or nothing answered."""
 
 Open = Callable[[TlsStores | None], grpc.aio.Channel]
 
@@ -52,7 +52,8 @@ def can_move(target: str) -> bool:
 def is_about_certificates(reason: str) -> bool:
     """Returns whether gRPC's reason for a failed connection may mean that one side does not trust the other."""
     words = reason.lower()
-    return _GIVEN_UP not in words and any(sign in words for sign in _SIGNS)
+    has_given_up = any(sign in words for sign in _GIVEN_UP)
+    return not has_given_up and any(sign in words for sign in _SIGNS)
 
 
 class _Connection:

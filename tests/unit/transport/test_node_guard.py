@@ -254,9 +254,12 @@ def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: p
     assert "CERTIFICATE_VERIFY_FAILED" in logged[1]
 
 
-def test_a_server_that_stops_during_a_handshake_casts_no_doubt_on_certificates() -> None:
+@pytest.mark.parametrize(
+    "reason", ["Handshake read failed (Endpoint closing)", "tcp handshaker shutdown", "Handshake timed out"]
+)
+def test_a_server_that_stops_or_is_gone_casts_no_doubt_on_certificates(reason: str) -> None:
     assert is_about_certificates("Handshake read failed (Socket closed)")
-    assert not is_about_certificates("Handshake read failed (Endpoint closing)")
+    assert not is_about_certificates(reason)
 
 
 @pytest.mark.job("slow")
