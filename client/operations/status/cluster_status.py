@@ -127,9 +127,7 @@ class ClusterStatus:
     @property
     def problems(self) -> list[str]:
         """The reasons why the cluster is not healthy."""
-        problems = [
-            f"{node.node} is {node.process}" for node in (*self.nodes, *self.registries) if node.process != RUNNING
-        ]
+        problems = [self._absence(node) for node in (*self.nodes, *self.registries) if node.process != RUNNING]
         problems += self.registry_problems
         reported = self.reported
         if self.active_controller is None:
@@ -165,6 +163,20 @@ class ClusterStatus:
         if under_replicated:
             problems.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
         return [*problems, *fault_lines(reported)]
+
+    def _absence(self, node: NodeStatus) -> str:
+        """Describes a node that does not seem to run.
+
+        A controller that has lost its data talks to no other, so it looks as if it had stopped. If the broker with its
+        number is gone as well, their common process has probably stopped.
+        """
+        problem = f"{node.node} is {node.process}"
+        is_broker_gone = any(
+            other.role == BROKER and other.node_id == node.node_id and other.process != RUNNING for other in self.nodes
+        )
+        if node.role == CONTROLLER and node.process == UNREACHABLE and not is_broker_gone:
+            return f"{problem}, or it runs without its data; in that case, its log says how to `readmit` it"
+        return problem
 
     @property
     def notes(self) -> list[str]:
@@ -260,7 +272,7 @@ def _readmit_command(controller: NodeStatus) -> str:
 
     Only the clusters of `klamm up` have commands for single controllers.
     """
-    return "klamm node format --help" if controller.data_folder is None else "klamm controller readmit"
+    return "klamm node format readmit --help" if controller.data_folder is None else "klamm controller readmit"
 
 
 def _topic(topic: TopicDescription) -> TopicStatus:

@@ -91,7 +91,15 @@ def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_ma
 def test_the_command_that_readmits_a_controller_is_the_one_for_this_cluster() -> None:
     assert "`klamm controller readmit`" in status_with(controller_status(voter=False)).problems[0]
     elsewhere = status_with(controller_status(voter=False, data_folder=None)).problems[0]
-    assert "`klamm node format --help`" in elsewhere
+    assert "`klamm node format readmit --help`" in elsewhere
+
+
+@pytest.mark.parametrize(("broker_process", "names_readmit"), [("running", True), ("unreachable", False)])
+def test_a_silent_controller_beside_a_running_broker_may_have_lost_its_data(
+    broker_process: str, names_readmit: bool
+) -> None:
+    status = status_with(controller_status(process="unreachable"), broker_status(process=broker_process))
+    assert ("readmit" in status.problems[0]) is names_readmit
 
 
 def test_state_in_words() -> None:
