@@ -36,7 +36,7 @@ from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import raise_open_files_limit
 from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
-from ..proto.errors import InconsistentClusterIdError, KafkaError
+from ..proto.errors import InconsistentClusterIdError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
 from ..transport.cancellation import end_tasks
 from ..transport.node_network import AWAITED_BROKERS_VARIABLE
@@ -55,10 +55,9 @@ from .log.errors import LogDirectoryError
 from .log.folder.claim import RESTORING
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import OnProgress
-from .membership.client import CONTROLLERS_BEHIND, ControllerClient
+from .membership.client import CONTROLLERS_BEHIND, WAIT_WARNING_MS, ControllerClient
 from .membership.cut_off import CUT_OFF
 from .membership.file_settings import FileSettings
-from .membership.lifecycle import REGISTRATION_TIMEOUT_MS
 from .membership.metadata_store import read_position
 from .membership.registration import Registration
 from .readiness import Readiness
@@ -327,7 +326,7 @@ class BrokerServer:
         """
         expected_id = claim.cluster_id
         if expected_id is not None:
-            claim.check_cluster(await controller.cluster_id(timeout_ms=REGISTRATION_TIMEOUT_MS, expected=expected_id))
+            claim.check_cluster(await controller.cluster_id(expected=expected_id))
             controller.cluster_id_expected = expected_id
         positions = {}
         for folder in claim.claims:
@@ -398,11 +397,8 @@ class BrokerServer:
         await components.transactions.coordinator.start()
         registration_end = components.lifecycle.broker_epoch + 1
         await components.metadata.start(registration_end)
-        while not await components.metadata.wait_for(registration_end, METADATA_TIMEOUT_MS):
-            if not components.controller.are_controllers_behind:
-                raise KafkaError(
-                    "the controllers registered this broker but did not send the cluster metadata; see their logs"
-                )
+        while not await components.metadata.wait_for(registration_end, WAIT_WARNING_MS):
+            components.controller.warn_of_waiting("the metadata")
         components.replica_manager.partitions.set_aside_strays(components.metadata.image)
         # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
         while components.replica_manager.partitions.absent.are_being_reported_lost():

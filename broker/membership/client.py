@@ -23,7 +23,7 @@ from ...cluster.clock import Clock
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 from ...proto.controller_pb2_grpc import ControllerStub
-from ...proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError, RetriableError
+from ...proto.errors import ErrorCode, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
 from ...transport.backoff import Backoff
@@ -54,7 +54,14 @@ RETRY_PAUSE_MS: Final = 20
 RETRY_PAUSE_MS_MAX: Final = 400
 ATTEMPT_TIMEOUT_MS: Final = 3_000
 """At first; it grows."""
+WAIT_WARNING_MS: Final = 30_000
+"""How often a starting broker logs that it waits for the controllers. It never gives up, because that would also end
+the controller in its process, which the others may need for a majority."""
 CONTROLLERS_BEHIND: Final = "the controllers lack metadata that a broker has seen; stop them, and run `klamm recover`"
+_START_CONTROLLERS: Final = (
+    "start a majority of the controllers (`klamm recover` if their data is lost), read their logs, or correct "
+    "controller.quorum.bootstrap.servers"
+)
 _WHO_IS_ACTIVE: Final = DescribeQuorumRequest(without_problems=True)
 
 # After these errors the same command is sent again: it was not carried out, or that is unknown.
@@ -185,6 +192,25 @@ class ControllerClient:
             remaining_ms = max(deadline_ms - self._clock.monotonic_ms(), 0)
             await asyncio.sleep(min(backoff.next_ms(), RETRY_PAUSE_MS_MAX, remaining_ms) / 1000)
 
+    async def submit_until_answered(self, command: Command) -> CommandResponse:
+        """Submits a command like `submit`, but without a time limit."""
+        while True:
+            response = await self.submit(command, timeout_ms=WAIT_WARNING_MS)
+            if response.error_code != ErrorCode.REQUEST_TIMED_OUT:
+                return response
+            self.warn_of_waiting("an active controller")
+
+    def warn_of_waiting(self, awaited: str) -> None:
+        """Logs what the broker needs from the controllers before it can start, and what the operator can do."""
+        action = CONTROLLERS_BEHIND if self.are_controllers_behind else _START_CONTROLLERS
+        logger.warning(
+            "waiting_for_controllers awaited=%r addresses=%s action=%s%s",
+            awaited,
+            self._addresses(),
+            action,
+            self._refusals(),
+        )
+
     async def _attempt(self, command: Command, timeout_ms: int) -> CommandResponse | None:
         """Sends the command to the current active controller. Returns None if there was no answer."""
         try:
@@ -227,26 +253,20 @@ class ControllerClient:
                 return response
         return None
 
-    async def cluster_id(self, *, timeout_ms: int, expected: str = "") -> str:
+    async def cluster_id(self, *, expected: str = "") -> str:
         """Returns the id of the cluster that the controllers belong to. Waits for a controller that knows it.
 
         If they belong to several, it is the `expected` one.
-
-        :raises KafkaTimeoutError: none was found in time
         """
-        try:
-            async with asyncio.timeout(timeout_ms / 1000):
-                pause_ms = SEARCH_PAUSE_MS
-                while (cluster_id := await self._ask_for_cluster_id(expected)) is None:
-                    await asyncio.sleep(jittered(pause_ms) / 1000)
-                    pause_ms = min(pause_ms + SEARCH_PAUSE_MS // 10, SEARCH_PAUSE_MS_MAX)
-                return cluster_id
-        except TimeoutError:
-            raise KafkaTimeoutError(
-                f"no controller of a running cluster answered within {timeout_ms} ms ({self._addresses()}); start the "
-                "controllers (`klamm recover` if their data is lost), or correct "
-                f"controller.quorum.bootstrap.servers{self._refusals()}"
-            ) from None
+        pause_ms = SEARCH_PAUSE_MS
+        warn_at_ms = self._clock.monotonic_ms() + WAIT_WARNING_MS
+        while (cluster_id := await self._ask_for_cluster_id(expected)) is None:
+            if self._clock.monotonic_ms() >= warn_at_ms:
+                self.warn_of_waiting("the id of the cluster")
+                warn_at_ms = self._clock.monotonic_ms() + WAIT_WARNING_MS
+            await asyncio.sleep(jittered(pause_ms) / 1000)
+            pause_ms = min(pause_ms + SEARCH_PAUSE_MS // 10, SEARCH_PAUSE_MS_MAX)
+        return cluster_id
 
     async def _ask_for_cluster_id(self, expected: str) -> str | None:
         """Asks all controllers in parallel, and returns the first id. Another than the expected one must wait."""

@@ -29,7 +29,7 @@ class FileSettings:
     async def publish(self) -> None:
         """Returns once they are in the metadata. Call it before the broker asks to be unfenced.
 
-        :raises KafkaError: the controllers have not taken them
+        :raises KafkaError: the controllers have refused them
         """
         if self._is_due(self.metadata.image):
             response = await self._submit()
@@ -50,4 +50,4 @@ class FileSettings:
 
     async def _submit(self) -> CommandResponse:
         own = BrokerFileCommand(broker_id=self.broker_id, broker_epoch=self.broker_epoch(), settings=self.settings)
-        return await self.controller.submit(Command(broker_file=own), timeout_ms=_TIMEOUT_MS)
+        return await self.controller.submit_until_answered(Command(broker_file=own))

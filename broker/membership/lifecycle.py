@@ -30,7 +30,7 @@ from ...cluster.confirmed_clock import ConfirmedClock
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import CommandResponse
 from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse
-from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, KafkaTimeoutError, error_for
+from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.problems_pb2 import ProblemReport
 from ...transport.cancellation import end_tasks
@@ -41,7 +41,6 @@ logger = logging.getLogger(__name__)
 
 _HEARTBEATS_PER_SESSION: Final = 4
 """At least this many heartbeats are sent within the time after which a silent broker is fenced."""
-REGISTRATION_TIMEOUT_MS: Final = 60_000
 DUPLICATE_TIMEOUT_MS: Final = 10_000  # longer than NO_CONTACT_GRACE_MS (controller/sessions.py)
 DUPLICATE_PAUSE_MS: Final = 50
 CONTROLLERS_GONE_MS: Final = 10_000
@@ -84,7 +83,6 @@ class BrokerLifecycle:
         *,
         heartbeat_interval_ms: int,
         on_fatal: Callable[[Exception], None],
-        registration_timeout_ms: int = REGISTRATION_TIMEOUT_MS,
         duplicate_timeout_ms: int = DUPLICATE_TIMEOUT_MS,
         controllers_gone_ms: int = CONTROLLERS_GONE_MS,
         disk: Callable[[], BrokerDisk | None] = lambda: None,
@@ -103,7 +101,6 @@ class BrokerLifecycle:
         # Needed because a controller that hangs sends no answers, but does not close the stream either.
         self._response_timeout_ms = 2 * heartbeat_interval_ms + 250
         self._on_fatal = on_fatal
-        self._registration_timeout_ms = registration_timeout_ms
         self._duplicate_timeout_ms = duplicate_timeout_ms
         self._controllers_gone_ms = controllers_gone_ms
         self._disk = disk
@@ -175,13 +172,12 @@ class BrokerLifecycle:
         killed_broker_epoch: BrokerEpoch | None = None,
         on_registered: Callable[[BrokerEpoch], Awaitable[None]] | None = None,
     ) -> str:
-        """Registers and begins to send heartbeats. Returns the id of the cluster.
+        """Waits for an active controller, registers and begins to send heartbeats. Returns the id of the cluster.
 
         `previous_broker_epoch` is the epoch before the last stop if that was a clean shutdown, else None (KIP-966). If
         it was not clean, but the logs are complete all the same, `killed_broker_epoch` is that epoch. `on_registered`
         is awaited after every registration, before anything is done under the new epoch.
 
-        :raises KafkaTimeoutError: no active controller answered in time
         :raises DuplicateBrokerRegistrationError: another running process has this id
         :raises InconsistentClusterIdError: the log folder belongs to another cluster
         :raises KafkaError: the controllers refused for another reason
@@ -190,9 +186,7 @@ class BrokerLifecycle:
         self._on_registered = on_registered
         self._is_unclean_start = previous_broker_epoch is None and killed_broker_epoch is None
         self._enter(BrokerState.STARTING)
-        cluster_id = await self._register(
-            previous_broker_epoch, killed_broker_epoch, timeout_ms=self._registration_timeout_ms
-        )
+        cluster_id = await self._register(previous_broker_epoch, killed_broker_epoch)
         self._task = asyncio.create_task(self._run(), name="broker-heartbeats")
         return cluster_id
 
@@ -370,21 +364,16 @@ class BrokerLifecycle:
         logger.warning("broker_registering_again broker=%d old_epoch=%d", self._id(), self.broker_epoch)
         if self._state in (BrokerState.RECOVERY, BrokerState.RUNNING):
             self._enter(BrokerState.STARTING)
-        await self._register(self._broker_epoch, None, timeout_ms=None)
+        await self._register(self._broker_epoch, None)
 
-    async def _register(
-        self, previous: BrokerEpoch | None, killed: BrokerEpoch | None, *, timeout_ms: int | None
-    ) -> str:
-        """Registers, and retries as often as needed. Without a time-out it waits for the controllers forever."""
+    async def _register(self, previous: BrokerEpoch | None, killed: BrokerEpoch | None) -> str:
+        """Registers, however long the controllers take to answer."""
         assert self._registration is not None
-        started_ms = self._clock.monotonic_ms()
-        duplicate_since_ms = started_ms
+        duplicate_since_ms = self._clock.monotonic_ms()
         refused_in_epoch: int | None = None
         while True:
-            now_ms = self._clock.monotonic_ms()
-            remaining_ms = 60_000 if timeout_ms is None else started_ms + timeout_ms - now_ms
             # Each attempt is a new command, because the previous one was answered.
-            response = await self._client.submit(self._registration.command(previous, killed), timeout_ms=remaining_ms)
+            response = await self._client.submit_until_answered(self._registration.command(previous, killed))
             code = ErrorCode.of(response.error_code)
             if code is ErrorCode.NONE:
                 if self._on_registered is not None:
@@ -403,12 +392,8 @@ class BrokerLifecycle:
                         "another node.id and log.dirs"
                     )
                 await asyncio.sleep(jittered(DUPLICATE_PAUSE_MS) / 1000)
-            elif code is not ErrorCode.REQUEST_TIMED_OUT:
+            else:
                 raise error_for(code, response.error_message)
-            elif self._client.are_controllers_behind:
-                timeout_ms = None  # another start would not help: it waits for `klamm recover`
-            elif timeout_ms is not None:
-                raise KafkaTimeoutError(f"broker {self._id()} could not register: {response.error_message}")
 
     def _registered(self, response: CommandResponse) -> str:
         result = response.register_broker

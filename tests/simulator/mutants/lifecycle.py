@@ -40,7 +40,7 @@ MUTANTS: Final = (
             rewrite(
                 BrokerServer,
                 "_join_cluster",
-                ("while not await components.metadata.wait_for(registration_end, METADATA_TIMEOUT_MS):", "if False:"),
+                ("while not await components.metadata.wait_for(registration_end, WAIT_WARNING_MS):", "if False:"),
             ),
         ),
         prefer=("kills",),

@@ -20,7 +20,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.isr import IsrState
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.cluster.image import MetadataImage, PartitionImage
-from klamm.proto.errors import CorruptRecordError, KafkaStorageError, KafkaTimeoutError
+from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
 from simulator.disk_moves import LOG_DIRS
 from simulator.ledger import Place, Send
@@ -263,8 +263,6 @@ class Oracles:
                 self.findings.report(0, f"unforeseen: {where} failed with {error!r}")
 
     def _was_provoked(self, where: str, error: BaseException) -> bool:
-        if isinstance(error, KafkaTimeoutError):
-            return True  # a broker gives up if it cannot register for a minute
         if self.durability is not None and self.durability.has_provoked(where, error):
             return True
         disks_errors = (OSError, KafkaStorageError, LogDirectoryError)

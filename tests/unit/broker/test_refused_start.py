@@ -12,7 +12,7 @@ from pathlib import Path
 from uuid import UUID
 
 import pytest
-from harness.fake_controllers import CLUSTER_ID, FakeQuorum
+from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.folder_state import folder_state
 from harness.log_builder import append
 from klamm.broker.config import BrokerConfig
@@ -24,7 +24,7 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.server import BrokerServer
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.cluster.process.system_clock import SystemClock
-from klamm.proto.errors import KafkaError, KafkaTimeoutError
+from klamm.proto.errors import KafkaError
 from klamm.proto.identifiers import BrokerId
 
 NODE = BrokerId(1)
@@ -117,10 +117,26 @@ def test_the_folder_of_another_cluster(folder: Path) -> None:
     asyncio.run(refused(folder, LogDirectoryError, f"has data of another cluster .{'x' * 22}, not {CLUSTER_ID}"))
 
 
-def test_no_controller_answers(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("klamm.broker.server.REGISTRATION_TIMEOUT_MS", 50)
-    servers = {"controller_quorum_bootstrap_servers": "127.0.0.1:1"}
-    asyncio.run(refused(folder, KafkaTimeoutError, "no controller of a running cluster answered", **servers))
+def test_no_controller_answers(folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    monkeypatch.setattr("klamm.broker.membership.client.WAIT_WARNING_MS", 0)
+    properties = {
+        "node.id": "1",
+        "log.dirs": str(folder),
+        "listeners": "GRPC://127.0.0.1:0,KAFKA://127.0.0.1:0",
+        "controller.quorum.bootstrap.servers": "127.0.0.1:1",
+    }
+
+    async def stop_while_it_waits() -> None:
+        server = BrokerServer(BrokerConfig.from_properties(properties))
+        starting = asyncio.create_task(server.start_or_stop())
+        await until(lambda: "correct controller.quorum.bootstrap.servers" in caplog.text)
+        server.request_stop()
+        assert await starting is None
+        await server.stop()
+
+    before = folder_state(folder)
+    asyncio.run(stop_while_it_waits())
+    assert folder_state(folder) == before
 
 
 @pytest.mark.parametrize("listeners", ["GRPC://127.0.0.1:{}", "GRPC://127.0.0.1:0,KAFKA://127.0.0.1:{}"])

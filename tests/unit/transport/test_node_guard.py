@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
+from harness.fake_controllers import until
 from klamm.broker.membership.client import ControllerClient
 from klamm.cluster.process.standard_services import add_standard_services
 from klamm.cluster.process.system_clock import SystemClock
@@ -24,7 +26,6 @@ from klamm.proto.controller_pb2 import (
     FollowMetadataRequest,
 )
 from klamm.proto.controller_pb2_grpc import ControllerServicer, ControllerStub, add_ControllerServicer_to_server
-from klamm.proto.errors import KafkaTimeoutError
 from klamm.proto.metadata_pb2 import MetadataBatch
 from klamm.proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from klamm.proto.raft_pb2_grpc import RaftServicer, RaftStub, add_RaftServicer_to_server
@@ -263,15 +264,22 @@ def test_a_server_that_stops_or_is_gone_casts_no_doubt_on_certificates(reason: s
 
 
 @pytest.mark.job("slow")
-def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(tmp_path: Path) -> None:
+def test_a_broker_with_the_certificate_of_another_cluster_gets_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("klamm.broker.membership.client.WAIT_WARNING_MS", 0)
+
     async def main() -> None:
         server, address, _ = await serve(Node(tmp_path, 1).network())
         host, _, port = address.partition(":")
         client = ControllerClient([(host, int(port))], SystemClock(), Node(tmp_path, 2, cluster="other").network())
+        waiting = asyncio.create_task(client.cluster_id())
         try:
-            with pytest.raises(KafkaTimeoutError, match="the certificate names klamm://other/broker/2"):
-                await client.cluster_id(timeout_ms=3_000)
+            await until(
+                lambda: re.search("waiting_for_controllers.*names klamm://other/broker/2", caplog.text) is not None
+            )
         finally:
+            waiting.cancel()
             await client.close()
             await server.stop(None)
 

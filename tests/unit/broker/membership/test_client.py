@@ -12,7 +12,7 @@ from klamm.broker.membership import client as controller_client
 from klamm.broker.membership.client import ControllerClient, ControllerReplacedError
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.command_pb2 import Command, CommandResponse, UnregisterBrokerCommand
-from klamm.proto.errors import ErrorCode, KafkaTimeoutError, NodeNotReadyError
+from klamm.proto.errors import ErrorCode, NodeNotReadyError
 
 
 def a_command() -> Command:
@@ -57,12 +57,10 @@ def test_any_controller_that_answers_tells_the_cluster_id() -> None:
             client = ControllerClient(quorum.addresses, SystemClock())
             quorum.elect(None)
             quorum.nodes[0].hung = True
-            assert await client.cluster_id(timeout_ms=10_000) == CLUSTER_ID
+            assert await client.cluster_id() == CLUSTER_ID
             quorum.nodes[1].hung = True
-            with pytest.raises(
-                KafkaTimeoutError, match=r"within 50 ms .*correct controller\.quorum\.bootstrap\.servers"
-            ):
-                await client.cluster_id(timeout_ms=50)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(client.cluster_id(), 0.05)
             for node in quorum.nodes:
                 node.hung = False
             quorum.elect(0)
@@ -77,7 +75,7 @@ def test_a_controller_of_another_cluster_takes_no_broker_away() -> None:
         async with FakeQuorum() as quorum, FakeQuorum(2, cluster_id="x" * 22) as other:
             other.elect(1)  # its epoch is newer
             client = ControllerClient([*other.addresses, *quorum.addresses], SystemClock())
-            assert await client.cluster_id(timeout_ms=10_000, expected=CLUSTER_ID) == CLUSTER_ID
+            assert await client.cluster_id(expected=CLUSTER_ID) == CLUSTER_ID
             client.cluster_id_expected = CLUSTER_ID
             assert (await client.active()).link.address == f"127.0.0.1:{quorum.nodes[0].port}"
             client.report_failure(await client.active(), "it is gone")

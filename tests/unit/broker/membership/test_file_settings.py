@@ -33,7 +33,7 @@ class Cluster:
             raise CaughtUpError
         return True
 
-    async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse:
+    async def submit_until_answered(self, command: Command) -> CommandResponse:
         return self.state.run(broker_file=command.broker_file).response
 
     def file(self, settings: dict[str, str]) -> FileSettings:

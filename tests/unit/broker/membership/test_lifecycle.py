@@ -25,7 +25,6 @@ from klamm.proto.errors import (
     DuplicateBrokerRegistrationError,
     ErrorCode,
     InconsistentClusterIdError,
-    KafkaTimeoutError,
 )
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.metadata_pb2 import BrokerRegistrationChangeRecord, MetadataRecord, UnregisterBrokerRecord
@@ -48,7 +47,6 @@ class Node:
         quorum: FakeQuorum,
         interval_ms: int,
         duplicate_timeout_ms: int,
-        registration_timeout_ms: int,
         clock: Clock,
         controllers_gone_ms: int,
     ) -> None:
@@ -60,7 +58,6 @@ class Node:
             clock,
             heartbeat_interval_ms=interval_ms,
             on_fatal=self.fatal.append,
-            registration_timeout_ms=registration_timeout_ms,
             duplicate_timeout_ms=duplicate_timeout_ms,
             controllers_gone_ms=controllers_gone_ms,
         )
@@ -86,12 +83,11 @@ async def a_node(
     *,
     interval_ms: int = 600_000,
     duplicate_timeout_ms: int = 300,
-    registration_timeout_ms: int = 30_000,
     clock: Clock | None = None,
     controllers_gone_ms: int = 60_000,
 ) -> AsyncIterator[Node]:
     clock = clock or SystemClock()
-    node = Node(quorum, interval_ms, duplicate_timeout_ms, registration_timeout_ms, clock, controllers_gone_ms)
+    node = Node(quorum, interval_ms, duplicate_timeout_ms, clock, controllers_gone_ms)
     await node.follower.start()
     yield node
     await node.lifecycle.stop()
@@ -170,13 +166,11 @@ def test_it_waits_for_the_session_of_its_former_self_to_end() -> None:
             "another running process is registered with broker id 1",
         ),
         (ErrorCode.INCONSISTENT_CLUSTER_ID, InconsistentClusterIdError, "another cluster"),
-        (ErrorCode.REQUEST_TIMED_OUT, KafkaTimeoutError, "could not register"),
     ],
 )
 def test_a_registration_that_is_refused_for_good_raises(code: ErrorCode, error: type[Exception], message: str) -> None:
     async def main() -> None:
-        timeout_ms = 1_000 if error is KafkaTimeoutError else 60_000
-        async with FakeQuorum() as quorum, a_node(quorum, registration_timeout_ms=timeout_ms) as node:
+        async with FakeQuorum() as quorum, a_node(quorum) as node:
             quorum.on_command = lambda _: code
             with pytest.raises(error, match=message):
                 await node.lifecycle.start(REGISTRATION, None)
@@ -405,7 +399,7 @@ def test_the_wait_for_an_active_controller_is_not_one_for_another_process_of_thi
         clock = ReadClock()
         async with (
             FakeQuorum() as quorum,
-            a_node(quorum, duplicate_timeout_ms=600, registration_timeout_ms=30_000, clock=clock) as node,
+            a_node(quorum, duplicate_timeout_ms=600, clock=clock) as node,
         ):
             quorum.on_command = lambda command: (
                 ErrorCode.DUPLICATE_BROKER_REGISTRATION if len(quorum.commands) < 3 else quorum.register(command)
