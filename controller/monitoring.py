@@ -67,11 +67,22 @@ class ControllerMetrics:
             self._unclean_elections,
         )
         yield from self._quorum()
+        yield gauge(
+            "klamm_controller_needed",
+            "1 while another controller is away, and the quorum would lose its majority without this one.",
+            int(self._is_needed()),
+        )
         forget_removed(self._controller.problems, self._machine.image)
         yield from problem_families("controller", self._controller.problems)
         if self._controller.is_active:
             yield self._caught_up()
             yield from self._cluster()
+
+    def _is_needed(self) -> bool:
+        raft = self._raft
+        reachable = sum(raft.is_reachable(voter) for voter in raft.voters)
+        majority = len(raft.voters) // 2 + 1
+        return raft.is_voter and reachable == majority and reachable < len(raft.voters)
 
     def _quorum(self) -> Iterator[Family]:
         raft = self._raft

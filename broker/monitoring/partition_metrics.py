@@ -15,6 +15,7 @@ from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter,
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions
+from .needed_replicas import count_needed_replicas
 
 OfLeader = Callable[[Partition, LeaderReplica], int]
 
@@ -125,6 +126,11 @@ def replica_families(partitions: Partitions) -> Iterator[Family]:
         f"{prefix}offlinereplicacount",
         "Replicas whose log has failed.",
         sum(partition.failure is not None for partition in replicas),
+    )
+    yield gauge(
+        "klamm_needed_replicas",
+        "Under-replicated partitions that would have too few in-sync replicas without this broker and its workers.",
+        count_needed_replicas(partitions.image, partitions.broker_id, partitions.topic_defaults),
     )
     copies = sum(bool(partition.config.klamm_copy_of) for partition, _ in led)
     yield gauge("klamm_copy_partitions", "Partitions that this broker leads and that are read-only copies.", copies)

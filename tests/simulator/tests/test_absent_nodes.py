@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from simulator.worlds.cluster import ClusterWorld, simulate
-from simulator.worlds.reported_problems import start
+from klamm.client import NewTopic
+from klamm.deploy.image.before_stop import METRICS
+from simulator.topic_creation import create_topics
+from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, simulate
+from simulator.worlds.reported_problems import as_client, start
 
 pytestmark = pytest.mark.job("recovery")
 
@@ -30,3 +33,50 @@ def test_a_broker_that_starts_without_a_quorum_keeps_waiting(stopped_controllers
         assert not world.failures
 
     simulate(1, main)
+
+
+def need_for(node: BrokerNode | ControllerNode) -> float:
+    """Returns the value that the preStop hook would read from this node."""
+    assert node.server is not None
+    (family,) = (family for family in node.server.metrics() if family.name in METRICS)
+    return sum(sample.value for sample in family.samples)
+
+
+def test_a_broker_is_needed_only_for_partitions_that_miss_a_replica_and_cannot_spare_another() -> None:
+    topics = [
+        NewTopic("single", replica_assignments={0: [2]}),
+        NewTopic("strict", replica_assignments={0: [1, 2]}, topic_configs={"min.insync.replicas": "2"}),
+        NewTopic("lax", replica_assignments={0: [1, 2, 3]}, topic_configs={"min.insync.replicas": "1"}),
+        NewTopic("elsewhere", replica_assignments={0: [1, 3]}),
+    ]
+
+    async def main(world: ClusterWorld) -> None:
+        await start(world)
+        await as_client(world, create_topics(world.bootstrap_servers, topics))
+        await asyncio.sleep(1)
+        follower = world.brokers[2]
+        assert need_for(follower) == 0
+
+        world.brokers[3].kill()
+        await world.until(lambda: need_for(follower) > 0, "the broker is needed")
+        assert need_for(follower) == 2  # the partitions of `orders`
+
+        world.brokers[3].start()
+        await world.until(lambda: need_for(follower) == 0, "the other broker has caught up")
+
+    simulate(1, main)
+
+
+@pytest.mark.parametrize("needs", [[0], [0, 0], [0, 1, 0], [0, 0, 1, 0, 0]])
+def test_a_controller_is_needed_while_others_are_away_and_it_completes_the_majority(needs: list[int]) -> None:
+    """The controllers stop one by one, and `needs` is what the remaining ones report before each stop."""
+
+    async def main(world: ClusterWorld) -> None:
+        world.start()
+        running = list(world.controllers.values())
+        for need in needs:
+            await asyncio.sleep(5)
+            assert {need_for(controller) for controller in running} == {need}
+            running.pop().kill()
+
+    simulate(1, main, controllers=len(needs), brokers=0)

@@ -1,0 +1,85 @@
+"""The preStop hook waits only while its node is needed, and some other node is going to stay."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterator
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from klamm.cluster.process.monitoring.http_listener import HttpListener
+from klamm.cluster.process.monitoring.metrics import Family, gauge
+from klamm.cluster.settings.node_config import Address
+from klamm.deploy.image import before_stop
+
+OWN_ADDRESS = "127.0.0.1"
+NEEDED_POLLS = 3
+
+
+class Pod:
+    """A node that is needed for the first few times that it is asked, and its hook."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._monkeypatch = monkeypatch
+        self.metric = before_stop.METRICS[0]
+        self.polls = 0
+        self.dns = Mock(return_value=[OWN_ADDRESS])
+        self.hook_port = 0  # nobody finds the hook there, so the node stands in for another one that stays
+        self.is_running = True
+
+    def metrics(self) -> Iterator[Family]:
+        self.polls += 1
+        for name in before_stop.METRICS:
+            yield gauge(name, "Whether it is needed.", int(name == self.metric and self.polls <= NEEDED_POLLS))
+
+    def not_ready(self) -> str | None:
+        return None
+
+    async def run_hook(self, timeout_s: float = 60) -> list[str]:
+        """Returns the events that the hook has logged."""
+        listener = HttpListener(self)
+        address = await listener.start(Address(OWN_ADDRESS, 0))
+        self._monkeypatch.setattr(before_stop, "NODE_PORT", address.port if self.is_running else 1)
+        self._monkeypatch.setattr(before_stop, "HOOK_PORT", self.hook_port)
+        self._monkeypatch.setattr(before_stop, "_POLL_S", 0)
+        self._monkeypatch.setattr(before_stop, "_pod_addresses", self.dns)
+        lines: list[str] = []
+        await before_stop.wait_while_needed(timeout_s, lines.append)
+        await listener.stop()
+        return [line.split()[0] for line in lines]
+
+
+@pytest.fixture
+def pod(monkeypatch: pytest.MonkeyPatch) -> Pod:
+    return Pod(monkeypatch)
+
+
+@pytest.mark.parametrize("metric", before_stop.METRICS)
+def test_it_waits_until_the_node_is_no_longer_needed(pod: Pod, metric: str) -> None:
+    pod.metric = metric
+    assert asyncio.run(pod.run_hook()) == ["stop_delayed"]
+    assert pod.polls == NEEDED_POLLS + 1
+
+
+def test_it_gives_up_when_the_time_is_over(pod: Pod, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(before_stop, "_is_needed", AsyncMock(return_value=True))
+    monkeypatch.setattr(before_stop, "_does_any_node_stay", AsyncMock(return_value=True))
+    assert asyncio.run(pod.run_hook(timeout_s=0)) == ["stop_delayed", "stop_delay_expired"]
+
+
+def test_a_node_that_does_not_answer_is_not_needed(pod: Pod) -> None:
+    pod.is_running = False
+    assert asyncio.run(pod.run_hook()) == []
+
+
+def test_it_does_not_wait_if_all_pods_are_stopping(pod: Pod) -> None:
+    with socket.create_server(("", 0)) as free:
+        pod.hook_port = free.getsockname()[1]
+    assert asyncio.run(pod.run_hook()) == []
+
+
+@pytest.mark.parametrize(("error", "events"), [(socket.EAI_NONAME, []), (socket.EAI_AGAIN, ["stop_delayed"])])
+def test_a_deleted_service_ends_the_wait_but_a_failure_of_dns_does_not(pod: Pod, error: int, events: list[str]) -> None:
+    pod.dns.side_effect = socket.gaierror(error, "no address")
+    assert asyncio.run(pod.run_hook()) == events
