@@ -845,6 +845,7 @@ class MetadataResponse(_message.Message):
     BROKERS_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
+    ONLY_BROKER_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
     metadata_end_offset: _builtins.int
@@ -854,6 +855,10 @@ class MetadataResponse(_message.Message):
 
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicDescription]: ...
+    @_builtins.property
+    def only_broker(self) -> Global___BrokerDescription:
+        """The broker that answers, if no other is registered. A client can then stay at the address that it has just used."""
+
     def __init__(
         self,
         *,
@@ -862,10 +867,11 @@ class MetadataResponse(_message.Message):
         brokers: _abc.Iterable[Global___BrokerDescription] | None = ...,
         topics: _abc.Iterable[Global___TopicDescription] | None = ...,
         metadata_end_offset: _builtins.int = ...,
+        only_broker: Global___BrokerDescription | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["only_broker", b"only_broker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "metadata_end_offset", b"metadata_end_offset", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "metadata_end_offset", b"metadata_end_offset", "only_broker", b"only_broker", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,13 +16,14 @@ from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.identifiers import GRPC_LISTENER, BrokerId, TopicId
 from ...proto.restores import RESTORES
-from .description import describe_brokers, describe_missing_topic, describe_topic
+from .description import describe_broker, describe_brokers, describe_missing_topic, describe_topic
 
 
 class MetadataDescriptions:
     """Describes topics and caches the descriptions. Lives on one event loop."""
 
-    def __init__(self, listener: str = GRPC_LISTENER) -> None:
+    def __init__(self, broker_id: BrokerId, listener: str = GRPC_LISTENER) -> None:
+        self._broker_id = broker_id
         self._listener = listener
         self._known: dict[TopicId, tuple[TopicImage, broker_pb2.TopicDescription]] = {}
         self._alive: frozenset[BrokerId] = frozenset()
@@ -31,6 +32,8 @@ class MetadataDescriptions:
         """Describes the unfenced brokers and the topics in `names`, or all topics if that is None."""
         self._take(image)
         result = describe_brokers(image, self._listener)
+        if image.brokers.keys() == {self._broker_id}:
+            result.only_broker.CopyFrom(describe_broker(image.brokers[self._broker_id], listener=self._listener))
         time_slice = TimeSlice()
         for name in sorted(image.topics) if names is None else names:
             topic = image.topics.get(name)

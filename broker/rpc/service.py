@@ -156,7 +156,7 @@ class BrokerService(
         if client_warnings is not None:
             self._parts = replace(self._parts, client_warnings=client_warnings)
         self._producer_ids = producer_ids
-        self._descriptions = MetadataDescriptions(self._parts.listener)
+        self._descriptions = MetadataDescriptions(commands.broker_id, self._parts.listener)
         self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()

@@ -257,7 +257,10 @@ class ClusterClient:
         # A client's first request also waits for a connection and a login, and not every caller repeats it.
         first_ms = 2 * min(self.channels.setup_timeout_ms, self._config.request_timeout_ms)
         timeout_ms = _METADATA_TIMEOUT_MS if self.cache.brokers else max(first_ms, _METADATA_TIMEOUT_MS)
-        return address, await self.attempt(address, "GetMetadata", request, timeout_ms)
+        address = self.channels.destination(address)
+        response = await self.attempt(address, "GetMetadata", request, timeout_ms)
+        self.channels.redirects = _redirects(address, response)
+        return address, response
 
     async def attempt(
         self, address: BrokerAddress, name: str, request: Any, initial_ms: float, limit_ms: float = math.inf
@@ -273,7 +276,7 @@ class ClusterClient:
         known = [BrokerAddress(broker.host, broker.port) for broker in self.cache.brokers.values()]
         self.random.shuffle(known)
         bootstrap = [address for address in self._bootstrap_servers if address not in known]
-        addresses = list(dict.fromkeys(known + bootstrap))
+        addresses = list(dict.fromkeys(map(self.channels.destination, known + bootstrap)))
         if self._last_asked in addresses and len(addresses) > 1:
             addresses.remove(self._last_asked)
             addresses.append(self._last_asked)
@@ -336,6 +339,18 @@ class ClusterClient:
             if self.clock.monotonic_ms() + wait_ms >= deadline_ms:
                 raise error
             await asyncio.sleep(wait_ms / 1000)
+
+
+def _redirects(answered_at: BrokerAddress, response: MetadataResponse) -> dict[BrokerAddress, BrokerAddress]:
+    """Keeps a client at the address where a cluster's only broker has answered.
+
+    A broker in a container has one address for the host and another for other containers, but advertises only one.
+    With several brokers, only the advertised addresses are safe, because the one in use may be a load balancer's.
+    """
+    if not response.HasField("only_broker"):
+        return {}
+    advertised = BrokerAddress(response.only_broker.host, response.only_broker.port)
+    return {} if advertised == answered_at else {advertised: answered_at}
 
 
 def _take_note(task: asyncio.Task[tuple[BrokerAddress, MetadataResponse]]) -> None:

@@ -181,6 +181,8 @@ class CoordinatorClient:
         return await shielded(self._finding)
 
     async def _ask(self) -> BrokerAddress:
+        if self._cluster.channels.redirects:  # if the cluster has grown, they may lead to the wrong broker
+            await self._cluster.refresh()
         self._address = await self._ask_brokers()
         logger.info("coordinator_found name=%s broker=%s", self.name, self._address)
         return self._address

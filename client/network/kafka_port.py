@@ -37,6 +37,7 @@ _RESPONSE_BYTES_MAX: Final = 1 << 20
 _BROKER_RESOURCE: Final = 4
 _KEYS: Final = ("advertised.listeners", "listeners")
 _ANY_HOST: Final = ("0.0.0.0", "::")
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, SerialError)
 """The errors to expect if the listener is not a Kafka broker, and so may send anything."""
 
@@ -83,7 +84,10 @@ def _is_klamm(kafka: BrokerAddress) -> bool:
 
 
 def _grpc_address(kafka: BrokerAddress, *, keeps_host: bool) -> BrokerAddress | None:
-    address = next(iter(grpc_addresses(kafka)), None)
+    addresses = grpc_addresses(kafka)
+    if kafka.host not in _LOOPBACK:  # the broker's localhost may be another container's, so it comes last
+        addresses = sorted(addresses, key=lambda address: address.host in _LOOPBACK)
+    address = next(iter(addresses), None)
     return BrokerAddress(kafka.host, address.port) if address is not None and keeps_host else address
 
 

@@ -93,6 +93,12 @@ class Channels:
         self._certificates = None if security is None else security.certificates()
         self._login = ClientLogin(security) if security is not None and security.logs_in else None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
+        self.redirects: dict[BrokerAddress, BrokerAddress] = {}
+        """For an advertised address, the one to connect to instead."""
+
+    def destination(self, address: BrokerAddress) -> BrokerAddress:
+        """Returns where calls to this address really go."""
+        return self.redirects.get(address, address)
 
     @property
     def logs_in(self) -> bool:
@@ -107,9 +113,10 @@ class Channels:
 
         :raises KafkaError: that has failed
         """
-        self._login_at(address).make_due()
+        login = self._login_at(address)
+        login.make_due()
         await call(self.stub(address).GetMetadata, MetadataRequest(), timeout_ms)
-        return self._login_at(address).token
+        return login.token
 
     def _login_at(self, address: BrokerAddress) -> ClientLogin:
         stub: LoggedInStub = self.stub(address)
@@ -120,6 +127,7 @@ class Channels:
         `produce_message.py`. It also has TakeJobs of the Records service.
         """
         check_fork()
+        address = self.destination(address)
         connection = self._channels.get(address)
         if connection is None:
             self.user.connect()

@@ -93,6 +93,7 @@ class ProduceStream:
         self.address: BrokerAddress | None = None  # the address of the open call
         self.retry_at_ms = 0  # set by the owner after the stream broke
         self.login_error: KafkaError | None = None  # why no stream can be opened
+        self._destination: BrokerAddress | None = None  # of the latest attempt to open a call
         self._channels = channels
         self._clock = clock
         self._on_response = on_response
@@ -142,6 +143,7 @@ class ProduceStream:
             if self._requests:
                 return False  # on a second stream, later records could overtake these
             self._end_call()
+        self._destination = self._channels.destination(address)
         if not self._channels.logs_in:
             return True
         self._open_after_login(address)
@@ -178,6 +180,10 @@ class ProduceStream:
         self._end_call()
         requests, self._requests = self._requests, {}
         self._on_broken(self, [entry for sent in requests.values() for entry in sent.batches.values()], error)
+
+    def describe_failure(self, error: KafkaError) -> str:
+        """Adds the broker's address to an error of this stream, because a wrong address is a common cause."""
+        return f"{error} (broker {self.broker_id} at {self._destination})"
 
     def check_timeout(self, now_ms: int, timeout_ms: int) -> None:
         """Abandons the stream if its oldest request has waited too long. With acks=0: since the last response."""

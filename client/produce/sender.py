@@ -240,7 +240,7 @@ class Sender:
                     due_times_ms.append(stream.retry_at_ms)
                     if stream.login_error is not None:
                         for queue, _ in queues:
-                            queue.last_error = str(stream.login_error)
+                            queue.last_error = stream.describe_failure(stream.login_error)
                 elif stream.gathers_until_ms > now_ms and not self._has_urgent(queues):
                     due_times_ms.append(stream.gathers_until_ms)
                 elif stream.is_ready(address):
@@ -474,7 +474,7 @@ class Sender:
         with self._accumulator.lock, self._accumulator.busy:
             for queue, batch, attempt in sent:
                 if batch.attempts == attempt and batch in queue.in_flight:
-                    queue.last_error = str(error)
+                    queue.last_error = stream.describe_failure(error)
                     if batch.attempts <= self._config.retries:
                         queue.retry(batch, outcome_known=False, retry_at_ms=0)
                     else:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from uuid import UUID
 
+import pytest
+from harness.metadata_cluster import cluster_of
 from klamm.broker.membership.reassignments import list_reassignments
 from klamm.broker.rpc.description import leader_hint
 from klamm.broker.rpc.metadata_description import MetadataDescriptions
 from klamm.cluster.image import MetadataImage
 from klamm.proto.broker_pb2 import MetadataResponse
 from klamm.proto.errors import ErrorCode
+from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import (
     BrokerRegistrationChangeRecord,
     ClusterRecord,
@@ -63,7 +66,7 @@ def image(*, leader: int = 1, adding: tuple[int, ...] = ()) -> MetadataImage:
 def describe_metadata(
     image: MetadataImage, names: list[str] | None, descriptions: MetadataDescriptions | None = None
 ) -> MetadataResponse:
-    return asyncio.run((descriptions or MetadataDescriptions()).describe(image, names))
+    return asyncio.run((descriptions or MetadataDescriptions(BrokerId(1))).describe(image, names))
 
 
 def test_fenced_brokers_are_left_out_and_their_replicas_are_offline() -> None:
@@ -77,7 +80,7 @@ def test_fenced_brokers_are_left_out_and_their_replicas_are_offline() -> None:
 
 
 def test_what_was_described_holds_until_the_topic_or_the_brokers_change() -> None:
-    descriptions = MetadataDescriptions()
+    descriptions = MetadataDescriptions(BrokerId(1))
     first = image()
     assert list(describe_metadata(first, None, descriptions).topics[0].partitions[0].offline_replicas) == [2]
     [known] = descriptions._known.values()
@@ -126,3 +129,12 @@ def test_reassignments_are_those_under_way_of_those_asked_for() -> None:
     (one,) = list_reassignments(moving, None)
     assert (one.topic, list(one.adding_replicas)) == ("events", [2])
     assert list_reassignments(moving, [("events", 1)]) == []
+
+
+@pytest.mark.parametrize(("registered", "is_only"), [((1,), True), ((1, 2), False), ((2,), False)])
+def test_a_broker_says_that_it_is_the_only_one_and_counts_fenced_ones(
+    registered: tuple[int, ...], is_only: bool
+) -> None:
+    cluster = cluster_of(*registered)
+    cluster.fence(registered[-1])
+    assert describe_metadata(cluster.image, []).HasField("only_broker") is is_only

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 from klamm.client.config import admin_config
+from klamm.client.network import kafka_port
 from klamm.client.network.cluster_client import ClusterClient
-from klamm.proto.broker_pb2 import MetadataRequest, MetadataResponse
+from klamm.client.structs import BrokerAddress
+from klamm.proto.broker_pb2 import BrokerDescription, MetadataRequest, MetadataResponse
 
 
 @pytest.mark.parametrize(("ports", "warnings"), [((9192, 9192), 1), ((9192, 9193), 0)])
@@ -49,3 +52,30 @@ def test_the_first_request_for_metadata_follows_a_short_request_timeout(
 
     monkeypatch.setattr("klamm.client.network.cluster_client.call", respond)
     asyncio.run(test())
+
+
+def test_a_client_keeps_its_address_until_the_cluster_grows(monkeypatch: pytest.MonkeyPatch) -> None:
+    first = BrokerDescription(broker_id=1, host="first", port=9192)
+    second = BrokerDescription(broker_id=2, host="second", port=9192)
+    alone = MetadataResponse(brokers=[first], only_broker=first)
+    grown = MetadataResponse(brokers=[first, second])
+
+    async def test() -> None:
+        client = ClusterClient(admin_config({"bootstrap_servers": "balancer:9192"}))
+        for response, host in [(alone, "balancer"), (alone, "balancer"), (grown, "first")]:
+            monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
+            await client.refresh()
+            assert client.channels.destination(BrokerAddress("first", 9192)).host == host
+        await client.close()
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize(("kafka", "grpc"), [("klamm:29092", "klamm:9192"), ("localhost:9092", "localhost:19192")])
+def test_a_kafka_port_in_another_container_does_not_lead_to_localhost(
+    kafka: str, grpc: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    advertised = BrokerAddress("localhost", 19192)
+    monkeypatch.setattr(kafka_port, "_speaks_kafka", lambda _: True)
+    monkeypatch.setattr(kafka_port, "grpc_addresses", lambda asked: [advertised, BrokerAddress(asked.host, 9192)])
+    assert kafka_port.grpc_servers(kafka) == grpc
