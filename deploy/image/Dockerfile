@@ -18,22 +18,26 @@ RUN [ "$KLAMM_COMPILE" = 0 ] || { \
 ARG PIP_NO_INDEX
 ARG PIP_INDEX_URL
 ENV PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+# The dependencies come before the source, so that a change of the source does not install them again.
+# As a pattern, `wheels*` may be missing.
+WORKDIR /dependencies
+COPY deploy/image/*requirements.txt wheels* ./
+# Only what the locks name (tests/packaging/dependencies/lock.py). Without isolation, a build fetches nothing more.
+RUN python3 -m venv /opt/klamm \
+ && install="/opt/klamm/bin/pip install --find-links . --require-hashes" \
+ && $install -r build-requirements.txt \
+ && $install --use-pep517 --no-build-isolation -r requirements.txt
+# The wheel is built in an environment of its own, so that mypy stays out of the image.
+RUN lock="$([ "$KLAMM_COMPILE" = 0 ] && echo build || echo compile)-requirements.txt" \
+ && python3 -m venv /opt/builder \
+ && /opt/builder/bin/pip install --find-links . --require-hashes -r "$lock"
 WORKDIR /source
 COPY . .
 # The build sees no git tag. Without this argument, Klamm calls its version 0+unknown.
 ARG KLAMM_VERSION
-# Only what the locks name (tests/packaging/dependencies/lock.py). Without isolation, a build fetches nothing more.
-# The wheel is built in an environment of its own, so that mypy stays out of the image.
-RUN lock="$([ "$KLAMM_COMPILE" = 0 ] && echo build || echo compile)-requirements.txt" \
- && python3 -m venv /opt/builder \
- && /opt/builder/bin/pip install --find-links wheels --require-hashes -r "deploy/image/$lock" \
- && SETUPTOOLS_SCM_PRETEND_VERSION="$KLAMM_VERSION" \
+RUN SETUPTOOLS_SCM_PRETEND_VERSION="$KLAMM_VERSION" \
     /opt/builder/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist .
-RUN python3 -m venv /opt/klamm \
- && install="/opt/klamm/bin/pip install --find-links wheels" \
- && $install --require-hashes -r deploy/image/build-requirements.txt \
- && $install --require-hashes --use-pep517 --no-build-isolation -r deploy/image/requirements.txt \
- && $install --no-index "$(echo dist/*.whl)[console,registry]" \
+RUN /opt/klamm/bin/pip install --no-index "$(echo dist/*.whl)[console,registry]" \
  && /opt/klamm/bin/pip uninstall --yes --quiet pip setuptools setuptools-scm vcs-versioning \
  && rm -rf /opt/klamm/lib/python3*/site-packages/*/tests
 # With this file, errors about a missing package give advice for an image without pip (proto/install_advice.py).
@@ -45,13 +49,14 @@ ARG KLAMM_TOOLS="curl wget"
 RUN missing="$(for tool in $KLAMM_TOOLS; do command -v $tool >/dev/null || echo $tool; done)" \
  && { [ -z "$missing" ] || { apt-get update && apt-get install --yes --no-install-recommends $missing \
       && rm -rf /var/lib/apt/lists/*; }; }
+# python:slim has no bytecode, so each tool and each health check would compile the standard library again.
+RUN python3 -m compileall -q -x '/(site-packages|tests?|idlelib)/' \
+    "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 # The user and the folders of the images of Kafka.
-# Programs such as testcontainers edit the scripts in /etc/confluent.
 RUN useradd --uid 1000 --create-home appuser \
  && mkdir -p /var/lib/kafka/data /var/lib/kafka/quorum /etc/kafka/secrets /mnt/shared/config /etc/confluent/docker \
     /bitnami/kafka/data /opt/bitnami/kafka/config /opt/bitnami/scripts/kafka /kafka/data \
-    /tmp/kafka-logs /tmp/kraft-combined-logs \
- && chown -R appuser /var/lib/kafka /etc/kafka /etc/confluent /bitnami /opt/bitnami/kafka /kafka /tmp/*-logs
+    /tmp/kafka-logs /tmp/kraft-combined-logs
 # The paths of the tools in other images, also from their working directories, and their scripts that start a broker.
 RUN for link in /opt/bitnami/kafka/bin /kafka/bin /home/appuser/bin; do ln -s /opt/kafka/bin $link; done \
  && ln -s /opt /home/appuser/opt \
@@ -60,9 +65,14 @@ RUN for link in /opt/bitnami/kafka/bin /kafka/bin /home/appuser/bin; do ln -s /o
  && ln -s libkafka.sh /opt/bitnami/scripts/libos.sh
 # In Confluent's images sh is bash, and scripts and health checks rely on that.
 RUN if [ -x /bin/bash ]; then ln -sf bash /bin/sh; fi
+COPY deploy/image/root /
+# This must follow the COPY, because programs such as testcontainers edit the scripts in /etc/confluent.
+# Platforms such as OpenShift choose the user id, and put that user into group 0.
+RUN writable="/var/lib/kafka /etc/kafka /etc/confluent /bitnami /opt/bitnami/kafka /kafka /tmp/*-logs /home/appuser" \
+ && chown -R appuser:0 $writable \
+ && chmod -R g=u $writable
 COPY --from=build /opt/klamm /opt/klamm
 COPY deploy/image/health.py deploy/image/netcat.py /opt/klamm/
-COPY deploy/image/root /
 # Temporary files stay in memory: they may have private keys, and the root file system may be read-only.
 ENV PATH=/opt/kafka/bin:/opt/klamm/bin:$PATH TMPDIR=/dev/shm PYTHONDONTWRITEBYTECODE=1 KLAMM_BOOTSTRAP_SERVERS=localhost:9192
 # A number, so that Kubernetes can see that it is not root.
