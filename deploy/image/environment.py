@@ -25,7 +25,7 @@ import javaproperties
 from ...cluster.process.folder_owner import META_PROPERTIES
 from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.kafka_properties import CONTROLLER_LISTENER, PROTOCOL_MAP, SECURITY_PROTOCOLS, metadata_folder
-from ...cluster.settings.node_config import parse_properties
+from ...cluster.settings.node_config import Address, parse_properties
 from ...cluster.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
 from ...cluster.settings.setting import keys_of
 from ...controller.config import QUORUM_ID, VOTERS
@@ -170,8 +170,12 @@ def _complete(
         _name_quorum(settings, environment)
     if "broker" in roles:
         _complete_listeners(settings, roles, hostname)
+        if _is_only_voter(settings, roles):
+            _keep_default_grpc_port(settings)
         if _is_alone(settings, roles):
             settings.setdefault(SOCKET_DIR.name, run_folder)
+    if "controller" in roles:
+        _add_controller_listener(settings)
     settings.setdefault("http.listener", f"{_ANYWHERE}:{HTTP_PORT}")
     return roles
 
@@ -244,8 +248,12 @@ def _default_roles(settings: Mapping[str, str]) -> str:
     return "broker" if len(voters) > 1 and (settings.get("node.id") or settings["broker.id"]) not in voters else _ROLES
 
 
-def _controller_names(settings: Mapping[str, str]) -> set[str]:
-    return {name.strip().upper() for name in settings.get("controller.listener.names", CONTROLLER_LISTENER).split(",")}
+def _controller_names(settings: Mapping[str, str]) -> list[str]:
+    return [name.strip().upper() for name in settings.get("controller.listener.names", CONTROLLER_LISTENER).split(",")]
+
+
+def _is_only_voter(settings: Mapping[str, str], roles: frozenset[str]) -> bool:
+    return "controller" in roles and "," not in settings.get(VOTERS.name, "")
 
 
 def _is_alone(settings: Mapping[str, str], roles: frozenset[str]) -> bool:
@@ -322,7 +330,7 @@ def _complete_listeners(settings: dict[str, str], roles: frozenset[str], hostnam
     if not listeners and advertised:  # as both images do
         listeners = [listener._replace(host=_ANYWHERE) for listener in advertised.values()]
     elif not listeners:
-        is_alone = "controller" in roles and "," not in settings.get(VOTERS.name, "")
+        is_alone = _is_only_voter(settings, roles)
         listeners = _default_listeners(settings, has_inside=is_alone and bool(hostname))  # or one address serves all
         for listener in listeners if is_alone and hostname else ():
             if listener.name != INSIDE_LISTENER:
@@ -343,6 +351,72 @@ def _complete_listeners(settings: dict[str, str], roles: frozenset[str], hostnam
         _protect_like(_first_protected(names, protocols), INSIDE_LISTENER, settings)
     settings["listeners"] = ",".join(map(str, listeners))
     settings["advertised.listeners"] = ",".join(map(str, (*for_clients, *advertised.values())))
+
+
+def _keep_default_grpc_port(settings: dict[str, str]) -> None:
+    """Puts gRPC on the port that the SDK tries by default, unless the container uses that port for something else.
+
+    The node would choose the same hosts, but derive the port from one for Kafka clients. Beside a protected listener,
+    gRPC is still left to the node, which opens it only to this container (cluster/settings/added_listeners.py).
+    """
+    listeners = {listener.name.upper(): listener for listener in _parts(settings["listeners"])}
+    advertised = {listener.name.upper(): listener for listener in _parts(settings["advertised.listeners"])}
+    not_for_kafka = {*_controller_names(settings), *GRPC_LISTENERS, NODES_LISTENER}
+    for_kafka = [name for name in listeners if name not in not_for_kafka]
+    if not for_kafka or GRPC_LISTENER in listeners | advertised or _first_protected(for_kafka, _protocols(settings)):
+        return
+
+    port = str(_PORTS[GRPC_LISTENER])
+    keys_with_ports = ("listeners", "advertised.listeners", "http.listener", VOTERS.name)
+    if any(re.search(rf":{port}\b", settings.get(key, "")) for key in keys_with_ports):
+        return
+
+    inter_broker = _inter_broker_name(settings)
+    model = inter_broker if inter_broker in for_kafka else for_kafka[0]
+    if Address(listeners[model].host.strip("[]"), 0).is_loopback:  # such a port cannot be published
+        return
+    _append(settings, "listeners", _Listener(GRPC_LISTENER, listeners[model].host, port))
+    if model in advertised:
+        _append(settings, "advertised.listeners", _Listener(GRPC_LISTENER, advertised[model].host, port))
+
+
+def _add_controller_listener(settings: dict[str, str]) -> None:
+    """Lets a controller listen on all interfaces, unless `listeners` names it or its voter is on loopback.
+
+    By default, it listens at the IP address that its name has at the start, and a running container can get another.
+    """
+    names = _controller_names(settings)
+    if any(listener.name.upper() in names for listener in _parts(settings.get("listeners", ""))):
+        return
+    node_id = settings.get("node.id") or settings["broker.id"]
+    voters = map(str.strip, settings.get(VOTERS.name, "").split(","))
+    own_voter = next((voter for voter in voters if voter.startswith(f"{node_id}@")), None)
+    if own_voter is None or _LOOPBACK_VOTER.fullmatch(own_voter):
+        return
+    _remove_unused_controller_protocol(settings)
+    port = own_voter.rpartition(":")[2]
+    _append(settings, "listeners", _Listener(names[0] or CONTROLLER_LISTENER, _ANYWHERE, port))
+
+
+def _remove_unused_controller_protocol(settings: dict[str, str]) -> None:
+    """Keeps a controller that replaces ZooKeeper as well protected as the brokers.
+
+    Kafka opened no port for the entry CONTROLLER in such a file's protocol map, so it must not apply to an added one.
+    """
+    had_no_controllers = "zookeeper.connect" in settings and not settings.get("controller.listener.names")
+    if had_no_controllers and _first_protected([_inter_broker_name(settings)], _protocols(settings)):
+        pairs = settings.get(PROTOCOL_MAP, "").split(",")
+        kept = [pair for pair in pairs if pair.partition(":")[0].strip().upper() != CONTROLLER_LISTENER]
+        settings[PROTOCOL_MAP] = ",".join(kept)
+
+
+def _inter_broker_name(settings: Mapping[str, str]) -> str:
+    name = settings.get("inter.broker.listener.name") or settings.get("security.inter.broker.protocol") or _PLAINTEXT
+    return name.upper()
+
+
+def _append(settings: dict[str, str], key: str, listener: _Listener) -> None:
+    settings[key] = f"{settings[key]},{listener}" if settings.get(key) else str(listener)
 
 
 def is_protected(settings: Mapping[str, str]) -> bool:

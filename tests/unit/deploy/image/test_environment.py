@@ -73,6 +73,45 @@ def test_nodes_of_a_cluster_find_one_another_at_the_inner_address() -> None:
     assert config.controller.quorum_id == "4L6g3nShT-eMCtK--X86sw"
 
 
+@pytest.mark.parametrize(
+    ("variables", "listen", "advertised"),
+    [
+        ({}, "0.0.0.0:9192", "kafka-1:9192"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@kafka-1:9093"}, "0.0.0.0:9192", "kafka-1:9192"),
+        ({"KAFKA_INTER_BROKER_LISTENER_NAME": "PLAINTEXT_HOST"}, "0.0.0.0:9192", "localhost:9192"),
+        ({"KAFKA_LISTENERS": "PLAINTEXT_HOST://:9092,PLAINTEXT://kafka-1:19092"}, "kafka-1:9192", "kafka-1:9192"),
+        ({"KAFKA_LISTENERS": "PLAINTEXT_HOST://:9192,PLAINTEXT://:19092"}, "0.0.0.0:19192", "kafka-1:19192"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9192"}, "0.0.0.0:19192", "kafka-1:19192"),
+        ({"KAFKA_HTTP_LISTENER": "0.0.0.0:9192"}, "0.0.0.0:19192", "kafka-1:19192"),
+    ],
+)
+def test_a_single_node_serves_the_sdk_at_its_default_port_if_that_is_free(
+    variables: dict[str, str], listen: str, advertised: str
+) -> None:
+    broker = combined(node_settings(HOST | OF_A_BROKER | variables)).broker
+    assert (str(broker.listen), str(broker.advertised)) == (listen, advertised)
+
+
+@pytest.mark.parametrize(
+    ("variables", "listen"),
+    [
+        ({}, "0.0.0.0:9093"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "11@a:9011, 1@b:9001, 2@c:9002"}, "0.0.0.0:9001"),
+        ({"KAFKA_CONTROLLER_LISTENER_NAMES": "QUORUM"}, "0.0.0.0:9093"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@127.0.0.1:9093"}, "127.0.0.1:9093"),
+        ({"KAFKA_LISTENERS": "PLAINTEXT://:9092,CONTROLLER://10.0.0.1:9093"}, "10.0.0.1:9093"),
+    ],
+)
+def test_a_controller_listens_at_any_address_that_its_container_may_get(variables: dict[str, str], listen: str) -> None:
+    settings = node_settings(HOST | {"KAFKA_CONTROLLER_QUORUM_VOTERS": THREE_VOTERS} | variables)
+    assert str(combined(settings).controller.listen) == listen
+
+
+def test_a_controller_without_a_broker_also_listens_at_any_address() -> None:
+    settings = node_settings({"KAFKA_CONTROLLER_QUORUM_VOTERS": THREE_VOTERS, "KAFKA_PROCESS_ROLES": "controller"})
+    assert str(ControllerConfig.parse(settings.text).listen) == "0.0.0.0:9093"
+
+
 def test_variables_that_only_the_other_role_needs_have_no_effect() -> None:
     """Compose files give the same variables to all nodes."""
     listener = {"KAFKA_LISTENERS": "CONTROLLER://:9093"}

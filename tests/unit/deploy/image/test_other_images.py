@@ -160,7 +160,7 @@ def test_a_name_that_shows_no_other_broker_is_not_refused(host: str) -> None:
 def test_the_advice_for_several_brokers_is_enough() -> None:
     voters = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@kafka1:9292,2@kafka2:9292,3@kafka3:9292"}
     own = {"KAFKA_BROKER_ID": "2", "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka2:9092"}
-    assert str(started(ZOOKEEPER | own | voters).controller.listen) == "kafka2:9292"
+    assert str(started(ZOOKEEPER | own | voters).controller.listen) == "0.0.0.0:9292"
     assert started(ZOOKEEPER | own | {"KAFKA_PROCESS_ROLES": "broker,controller"}).node_id == 2
 
 
