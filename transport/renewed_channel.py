@@ -32,9 +32,17 @@ logger = logging.getLogger(__name__)
 _LOG_INTERVAL_S: Final = 60.0
 _FAILING_SECONDS_MAX: Final = 0.5
 _SIGNS: Final = ("handshake", "verification", "socket closed")
-"""In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes."""
-_GIVEN_UP: Final = ("endpoint closing", "handshaker shutdown", "handshake timed out")
-"""gRPC's words for a handshake that it has ended itself, because the server stopped or nothing answered."""
+"""In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes, but
+only after the client has finished its part of the handshake."""
+_SERVER_GONE: Final = (
+    "stream removed",
+    "endpoint closing",
+    "handshake read failed",
+    "handshake write failed",
+    "handshaker shutdown",
+    "handshake timed out",
+)
+"""gRPC's words for a working connection that broke, or for a handshake that got no answer."""
 
 Open = Callable[[TlsStores | None], grpc.aio.Channel]
 
@@ -52,8 +60,8 @@ def can_move(target: str) -> bool:
 def is_about_certificates(reason: str) -> bool:
     """Returns whether gRPC's reason for a failed connection may mean that one side does not trust the other."""
     words = reason.lower()
-    has_given_up = any(sign in words for sign in _GIVEN_UP)
-    return not has_given_up and any(sign in words for sign in _SIGNS)
+    is_server_gone = any(sign in words for sign in _SERVER_GONE)
+    return not is_server_gone and any(sign in words for sign in _SIGNS)
 
 
 class _Connection:

@@ -256,10 +256,17 @@ def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: p
 
 
 @pytest.mark.parametrize(
-    "reason", ["Handshake read failed (Endpoint closing)", "tcp handshaker shutdown", "Handshake timed out"]
+    "reason",
+    [
+        "Handshake read failed (Endpoint closing)",
+        "tcp handshaker shutdown",
+        "Handshake timed out",
+        "Stream removed (Socket closed)",
+        "Handshake read failed (Socket closed)",
+    ],
 )
 def test_a_server_that_stops_or_is_gone_casts_no_doubt_on_certificates(reason: str) -> None:
-    assert is_about_certificates("Handshake read failed (Socket closed)")
+    assert is_about_certificates("failed to connect to all addresses; last error: UNAVAILABLE: Socket closed")
     assert not is_about_certificates(reason)
 
 
