@@ -21,6 +21,7 @@ from .environment import BOOTSTRAP_SERVERS_VARIABLE
 from .security import Security, check_security
 from .structs import BrokerAddress
 
+LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 DEFAULT_BOOTSTRAP_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
 
 

@@ -845,7 +845,7 @@ class MetadataResponse(_message.Message):
     BROKERS_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
-    ONLY_BROKER_FIELD_NUMBER: _builtins.int
+    ONLY_NODE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
     metadata_end_offset: _builtins.int
@@ -856,8 +856,10 @@ class MetadataResponse(_message.Message):
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicDescription]: ...
     @_builtins.property
-    def only_broker(self) -> Global___BrokerDescription:
-        """The broker that answers, if no other is registered. A client can then stay at the address that it has just used."""
+    def only_node(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerDescription]:
+        """The broker that answers and its fellow workers, even fenced ones. Empty if a broker of another node is registered.
+        A client can then tell that the address that it has just used leads to no other machine.
+        """
 
     def __init__(
         self,
@@ -867,11 +869,11 @@ class MetadataResponse(_message.Message):
         brokers: _abc.Iterable[Global___BrokerDescription] | None = ...,
         topics: _abc.Iterable[Global___TopicDescription] | None = ...,
         metadata_end_offset: _builtins.int = ...,
-        only_broker: Global___BrokerDescription | None = ...,
+        only_node: _abc.Iterable[Global___BrokerDescription] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["only_broker", b"only_broker"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "metadata_end_offset", b"metadata_end_offset", "only_broker", b"only_broker", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "metadata_end_offset", b"metadata_end_offset", "only_node", b"only_node", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

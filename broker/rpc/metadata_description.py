@@ -32,8 +32,9 @@ class MetadataDescriptions:
         """Describes the unfenced brokers and the topics in `names`, or all topics if that is None."""
         self._take(image)
         result = describe_brokers(image, self._listener)
-        if image.brokers.keys() == {self._broker_id}:
-            result.only_broker.CopyFrom(describe_broker(image.brokers[self._broker_id], listener=self._listener))
+        brokers = image.brokers.values()
+        if {broker.node_id for broker in brokers} == {image.node_of(self._broker_id)}:
+            result.only_node.extend(describe_broker(broker, listener=self._listener) for broker in brokers)
         time_slice = TimeSlice()
         for name in sorted(image.topics) if names is None else names:
             topic = image.topics.get(name)

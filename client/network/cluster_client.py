@@ -28,7 +28,7 @@ from ...transport.cancellation import end_tasks
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
-from ..config import DEFAULT_BOOTSTRAP_SERVERS, CommonConfig, parse_bootstrap_servers
+from ..config import DEFAULT_BOOTSTRAP_SERVERS, LOOPBACK_HOSTS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
 from .backoff import client_backoff
 from .metadata_cache import MetadataCache
@@ -342,15 +342,22 @@ class ClusterClient:
 
 
 def _redirects(answered_at: BrokerAddress, response: MetadataResponse) -> dict[BrokerAddress, BrokerAddress]:
-    """Keeps a client at the address where a cluster's only broker has answered.
+    """Keeps a client at the address where a cluster's only node has answered.
 
     A broker in a container has one address for the host and another for other containers, but advertises only one.
-    With several brokers, only the advertised addresses are safe, because the one in use may be a load balancer's.
+    With several nodes, only the advertised addresses are safe, because the one in use may be a load balancer's.
     """
-    if not response.HasField("only_broker"):
+    advertised = [BrokerAddress(broker.host, broker.port) for broker in response.only_node]
+    if answered_at in advertised:
         return {}
-    advertised = BrokerAddress(response.only_broker.host, response.only_broker.port)
-    return {} if advertised == answered_at else {advertised: answered_at}
+    if len(advertised) == 1:
+        return {advertised[0]: answered_at}
+    # Each worker has its own port, and the host in use may forward only one of them. So that host replaces only
+    # localhost, which is of no use from elsewhere, and only if the ports keep their numbers on the way.
+    if all(address.port != answered_at.port for address in advertised):
+        return {}
+    local = [address for address in advertised if address.host in LOOPBACK_HOSTS]
+    return {address: BrokerAddress(answered_at.host, address.port) for address in local}
 
 
 def _take_note(task: asyncio.Task[tuple[BrokerAddress, MetadataResponse]]) -> None:

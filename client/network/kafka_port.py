@@ -26,7 +26,7 @@ from kio.static.primitive import i8
 
 from ...proto.errors import NodeNotReadyError
 from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS
-from ..config import parse_bootstrap_servers
+from ..config import LOOPBACK_HOSTS, parse_bootstrap_servers
 from ..structs import BrokerAddress
 
 Response = TypeVar("Response")
@@ -37,7 +37,6 @@ _RESPONSE_BYTES_MAX: Final = 1 << 20
 _BROKER_RESOURCE: Final = 4
 _KEYS: Final = ("advertised.listeners", "listeners")
 _ANY_HOST: Final = ("0.0.0.0", "::")
-_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, SerialError)
 """The errors to expect if the listener is not a Kafka broker, and so may send anything."""
 
@@ -85,8 +84,8 @@ def _is_klamm(kafka: BrokerAddress) -> bool:
 
 def _grpc_address(kafka: BrokerAddress, *, keeps_host: bool) -> BrokerAddress | None:
     addresses = grpc_addresses(kafka)
-    if kafka.host not in _LOOPBACK:  # the broker's localhost may be another container's, so it comes last
-        addresses = sorted(addresses, key=lambda address: address.host in _LOOPBACK)
+    if kafka.host not in LOOPBACK_HOSTS:  # the broker's localhost may be another container's, so it comes last
+        addresses = sorted(addresses, key=lambda address: address.host in LOOPBACK_HOSTS)
     address = next(iter(addresses), None)
     return BrokerAddress(kafka.host, address.port) if address is not None and keeps_host else address
 

@@ -137,4 +137,11 @@ def test_a_broker_says_that_it_is_the_only_one_and_counts_fenced_ones(
 ) -> None:
     cluster = cluster_of(*registered)
     cluster.fence(registered[-1])
-    assert describe_metadata(cluster.image, []).HasField("only_broker") is is_only
+    assert bool(describe_metadata(cluster.image, []).only_node) is is_only
+
+
+def test_workers_belong_to_the_only_node() -> None:
+    cluster = cluster_of(1)
+    cluster.register(1001, worker_of=1)
+    response = describe_metadata(cluster.image, [], MetadataDescriptions(BrokerId(1001)))
+    assert {broker.broker_id for broker in response.only_node} == {1, 1001}

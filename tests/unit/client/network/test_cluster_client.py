@@ -57,7 +57,7 @@ def test_the_first_request_for_metadata_follows_a_short_request_timeout(
 def test_a_client_keeps_its_address_until_the_cluster_grows(monkeypatch: pytest.MonkeyPatch) -> None:
     first = BrokerDescription(broker_id=1, host="first", port=9192)
     second = BrokerDescription(broker_id=2, host="second", port=9192)
-    alone = MetadataResponse(brokers=[first], only_broker=first)
+    alone = MetadataResponse(brokers=[first], only_node=[first])
     grown = MetadataResponse(brokers=[first, second])
 
     async def test() -> None:
@@ -79,3 +79,28 @@ def test_a_kafka_port_in_another_container_does_not_lead_to_localhost(
     monkeypatch.setattr(kafka_port, "_speaks_kafka", lambda _: True)
     monkeypatch.setattr(kafka_port, "grpc_addresses", lambda asked: [advertised, BrokerAddress(asked.host, 9192)])
     assert kafka_port.grpc_servers(kafka) == grpc
+
+
+@pytest.mark.parametrize(
+    ("advertised", "bootstrap", "used"),
+    [("localhost", "klamm:9192", "klamm"), ("localhost", "proxy:443", "localhost"), ("pod", "service:9192", "pod")],
+)
+def test_workers_that_advertise_localhost_are_reached_at_the_host_that_answered(
+    advertised: str, bootstrap: str, used: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workers = [
+        BrokerDescription(broker_id=1, host=advertised, port=9192),
+        BrokerDescription(broker_id=1001, host=advertised, port=9193),
+    ]
+    response = MetadataResponse(brokers=workers, only_node=workers)
+
+    async def test() -> None:
+        client = ClusterClient(admin_config({"bootstrap_servers": bootstrap}))
+        monkeypatch.setattr(client, "attempt", AsyncMock(return_value=response))
+        for _ in range(3):
+            await client.refresh()
+            for worker in workers:
+                assert client.channels.destination(BrokerAddress(advertised, worker.port)) == (used, worker.port)
+        await client.close()
+
+    asyncio.run(test())
