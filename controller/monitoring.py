@@ -72,6 +72,11 @@ class ControllerMetrics:
             "1 while another controller is away, and the quorum would lose its majority without this one.",
             int(self._is_needed()),
         )
+        yield gauge(
+            "klamm_controller_catching_up",
+            "1 while this controller was readmitted, and has no vote yet.",
+            int(self._is_catching_up()),
+        )
         forget_removed(self._controller.problems, self._machine.image)
         yield from problem_families("controller", self._controller.problems)
         if self._controller.is_active:
@@ -83,6 +88,10 @@ class ControllerMetrics:
         reachable = sum(raft.is_reachable(voter) for voter in raft.voters)
         majority = len(raft.voters) // 2 + 1
         return raft.is_voter and reachable == majority and reachable < len(raft.voters)
+
+    def _is_catching_up(self) -> bool:
+        raft = self._raft
+        return raft.is_formatted and not raft.is_voter and not raft.is_observer
 
     def _quorum(self) -> Iterator[Family]:
         raft = self._raft

@@ -132,6 +132,11 @@ def replica_families(partitions: Partitions) -> Iterator[Family]:
         "Under-replicated partitions that would have too few in-sync replicas without this broker and its workers.",
         count_needed_replicas(partitions.image, partitions.broker_id, partitions.topic_defaults),
     )
+    yield gauge(
+        "klamm_replicas_under_repair",
+        "Damaged replicas that this broker is repairing from other brokers.",
+        partitions.problems.count_under_repair(partitions.image),
+    )
     copies = sum(bool(partition.config.klamm_copy_of) for partition, _ in led)
     yield gauge("klamm_copy_partitions", "Partitions that this broker leads and that are read-only copies.", copies)
     traffic = partitions.traffic

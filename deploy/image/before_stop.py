@@ -1,7 +1,8 @@
 """`python -m klamm.deploy.image.before_stop SECONDS`: the preStop hook of a node's pod in Kubernetes.
 
 An upgrade stops a pod even while another one is away. This program delays that for as long as the cluster needs the
-node. It learns that from the node's metrics, which need no login.
+node. It learns that from the metrics, which need no login. A node knows when it is needed because another is away.
+But a damaged replica, or a controller without a vote, looks healthy from outside, so the other nodes are asked too.
 
 When the whole cluster stops, as in an uninstall, the first pod to go would make the others wait in vain. So each hook
 shows on a port of its own that its pod is stopping, and waits only while some other node is going to stay.
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import socket
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -19,8 +21,10 @@ from typing import Final
 
 NODE_PORT: Final = 9404
 HOOK_PORT: Final = 9089  # below all ports of the node, because those of its workers count upwards
-METRICS: Final = ("klamm_needed_replicas", "klamm_controller_needed")
+NEEDED_METRICS: Final = ("klamm_needed_replicas", "klamm_controller_needed")
+RECOVERY_METRICS: Final = ("klamm_replicas_under_repair", "klamm_controller_catching_up")
 _POLL_S: Final = 1.0
+_CONNECT_S: Final = 2.0  # DNS may still list a pod that has gone, and its address never answers
 _RESPONSE_S: Final = 10.0
 _CONTAINER_LOG: Final = Path("/proc/1/fd/2")  # Kubernetes discards a hook's own output
 
@@ -38,7 +42,7 @@ async def wait_while_needed(timeout_s: float, log: Callable[[str], None]) -> Non
         try:
             async with asyncio.timeout(timeout_s):
                 has_logged = False
-                while await _is_needed() and await _does_any_node_stay():
+                while await _must_wait():
                     if not has_logged:
                         log(f"stop_delayed seconds_max={timeout_s:g} reason=another node is away or catching up")
                         has_logged = True
@@ -47,29 +51,37 @@ async def wait_while_needed(timeout_s: float, log: Callable[[str], None]) -> Non
             log("stop_delay_expired action=bring the other nodes back, because writes may fail until then")
 
 
-async def _is_needed() -> bool:
-    """Returns whether the node says that it is needed. One that hangs or has not started is of no use to anybody."""
-    query = "&".join(f"name[]={name}" for name in METRICS)
-    page = await _get("127.0.0.1", NODE_PORT, f"/metrics?{query}") or ""
-    values = [float(line.split()[-1]) for line in page.splitlines() if line.startswith(METRICS)]
-    return any(values)
-
-
-async def _does_any_node_stay() -> bool:
+async def _must_wait() -> bool:
     try:
         addresses = await asyncio.to_thread(_pod_addresses)
     except socket.gaierror as error:
         # An uninstall deletes the service. If DNS only fails, its pod may have been on the machine that is away.
-        return error.errno == socket.EAI_AGAIN
-    checks = [asyncio.create_task(_stays(address)) for address in addresses]
-    try:
-        for check in asyncio.as_completed(checks):  # the address of a pod that has gone may never answer
-            if await check:
-                return True
+        return error.errno == socket.EAI_AGAIN and bool(await _sum_of(NEEDED_METRICS, "127.0.0.1", NODE_PORT))
+    stays = await asyncio.gather(*map(_stays, addresses))
+    staying = list(itertools.compress(addresses, stays))
+    if not staying:
         return False
-    finally:
-        for task in checks:
-            task.cancel()
+    needed = await _sum_of(NEEDED_METRICS, "127.0.0.1", NODE_PORT)
+    if needed is None:  # a node that hangs or has not started is of no use to the others
+        return False
+    return needed > 0 or any(await asyncio.gather(*map(_is_recovering, staying)))
+
+
+async def _is_recovering(address: str) -> bool:
+    """Asks each worker of a node. Their ports follow one another."""
+    port = NODE_PORT
+    while (recovering := await _sum_of(RECOVERY_METRICS, address, port)) == 0:
+        port += 1
+    return recovering is not None
+
+
+async def _sum_of(metrics: tuple[str, ...], host: str, port: int) -> float | None:
+    """Returns the sum of some metrics of a process, or None if it does not answer."""
+    query = "&".join(f"name[]={name}" for name in metrics)
+    page = await _get(host, port, f"/metrics?{query}")
+    if page is None:
+        return None
+    return sum(float(line.split()[-1]) for line in page.splitlines() if line.startswith(metrics))
 
 
 def _pod_addresses() -> list[str]:
@@ -95,7 +107,7 @@ async def _get(host: str, port: int, path: str) -> str | None:
     """Returns an HTTP response with its headers, or None unless it comes in time and has the status 200."""
     try:
         async with asyncio.timeout(_RESPONSE_S):
-            reader, writer = await asyncio.open_connection(host, port)
+            reader, writer = await asyncio.wait_for(asyncio.open_connection(host, port), _CONNECT_S)
             with closing(writer):
                 writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
                 response = await reader.read()

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import pytest
 from klamm.client import NewTopic
-from klamm.deploy.image.before_stop import METRICS
+from klamm.controller.raft.quorum_folder import readmit
+from klamm.deploy.image.before_stop import NEEDED_METRICS, RECOVERY_METRICS
+from simulator.damage.injector import CONTROLLER_FOLDER
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, simulate
 from simulator.worlds.reported_problems import as_client, start
@@ -35,10 +38,10 @@ def test_a_broker_that_starts_without_a_quorum_keeps_waiting(stopped_controllers
     simulate(1, main)
 
 
-def need_for(node: BrokerNode | ControllerNode) -> float:
+def need_for(node: BrokerNode | ControllerNode, metrics: tuple[str, ...] = NEEDED_METRICS) -> float:
     """Returns the value that the preStop hook would read from this node."""
     assert node.server is not None
-    (family,) = (family for family in node.server.metrics() if family.name in METRICS)
+    (family,) = (family for family in node.server.metrics() if family.name in metrics)
     return sum(sample.value for sample in family.samples)
 
 
@@ -60,6 +63,7 @@ def test_a_broker_is_needed_only_for_partitions_that_miss_a_replica_and_cannot_s
         world.brokers[3].kill()
         await world.until(lambda: need_for(follower) > 0, "the broker is needed")
         assert need_for(follower) == 2  # the partitions of `orders`
+        assert need_for(follower, RECOVERY_METRICS) == 0
 
         world.brokers[3].start()
         await world.until(lambda: need_for(follower) == 0, "the other broker has caught up")
@@ -80,3 +84,23 @@ def test_a_controller_is_needed_while_others_are_away_and_it_completes_the_major
             running.pop().kill()
 
     simulate(1, main, controllers=len(needs), brokers=0)
+
+
+def test_a_readmitted_controller_reports_that_it_catches_up_until_it_has_its_vote() -> None:
+    async def main(world: ClusterWorld) -> None:
+        world.start()
+        await asyncio.sleep(5)
+        readmitted, absent, other = world.controllers.values()
+        readmitted.kill()
+        absent.kill()
+        await asyncio.sleep(5)
+        readmit(Path(CONTROLLER_FOLDER), "simulated", learner_id=1, set_aside=True, file_system=readmitted.disk)
+        readmitted.start()
+        await asyncio.sleep(5)
+        assert need_for(readmitted, RECOVERY_METRICS) == 1
+        assert need_for(other, RECOVERY_METRICS) == 0
+
+        absent.start()
+        await world.until(lambda: need_for(readmitted, RECOVERY_METRICS) == 0, "the controller has its vote")
+
+    simulate(1, main, brokers=0)
