@@ -13,9 +13,11 @@ from ..proto.operating_system import USE_WSL
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
+from ..cluster.memory_scale import MEMORY_SCALE
 from ..cluster.process.allocator import keep_freed_memory
 from ..cluster.process.log_format import report_logs_loaded, report_to_starter, report_waiting
 from ..cluster.process.long_lived import LongLivedReplicas
+from ..cluster.process.memory_limit import fit_into_memory_limit
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import BrokerId
@@ -33,6 +35,7 @@ def main() -> int:
     parser.add_argument("--log-dir-lost", action="store_true", help=LOG_DIR_LOST_HELP)
     parser.add_argument("--testing", type=Path, metavar="SOCKET", help=TESTING_HELP)
     parser.add_argument("--worker", type=int, help=argparse.SUPPRESS)  # a broker starts its workers with it
+    parser.add_argument("--buffer-factor", type=float, default=1.0, help=argparse.SUPPRESS)  # for workers, too
     given = parser.parse_args()
     if given.worker is not None:
         return _run_worker(given)
@@ -57,6 +60,7 @@ def load_for_testing(load: Callable[[Path], Config], path: Path) -> Config:
 def _run_worker(given: argparse.Namespace) -> int:
     from .workers.orders import CAUGHT_UP, Orders
 
+    MEMORY_SCALE.factor = given.buffer_factor
     orders = Orders(sys.stdin.fileno())
     return run_process(
         "broker",
@@ -94,11 +98,17 @@ async def run(
     testing: Path | None = None,
     on_ready: Callable[[], None] | None = None,
     may_register: Callable[[], Awaitable[object]] | None = None,
+    other_processes: int = 0,
 ) -> int:
-    """Runs the broker on this loop; returns the exit code."""
+    """Runs the broker on this loop; returns the exit code.
+
+    `other_processes` is the number of processes that share its memory limit, not counting its workers.
+    """
     from .server import BrokerServer
 
     keep_freed_memory()
+    if config.worker_of is None:
+        fit_into_memory_limit(brokers=config.num_workers, other_processes=other_processes)
     server = BrokerServer(
         config,
         on_replicas=LongLivedReplicas().counted,

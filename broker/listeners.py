@@ -42,6 +42,7 @@ from ..transport.tls.certificates import TlsFiles
 from .host_limits import OVERRIDES, limits_by_address, parse_overrides
 from .security.sasl.config import ENABLED_MECHANISMS, MECHANISMS, MechanismConfig, OAuthConfig, SaslConfig, sasl_config
 
+QUEUED_REQUEST_BYTES: Final = 256 * 1024 * 1024
 DEFAULT_LISTENERS: Final[Mapping[str, Address]] = {
     GRPC_LISTENER: Address("127.0.0.1", 9192),
     KAFKA_LISTENER: Address("127.0.0.1", 9092),
@@ -119,10 +120,11 @@ class KafkaConfig:
     )
     queued_request_bytes_max: int = setting(
         "queued.max.request.bytes",
-        268_435_456,
+        QUEUED_REQUEST_BYTES,
         parse_int(minimum=1024),
         "The memory for Kafka requests that arrive or wait to be processed, over all connections. One user gets at "
-        "most half of it. Beyond its share, the broker stops reading a user's large requests until others are done.",
+        "most half of it. Beyond its share, the broker stops reading a user's large requests until others are done. "
+        "A [memory limit](../security/memory.md#run-with-a-memory-limit) may reduce the default.",
     )
     connections_idle_ms_max: int = setting(
         "connections.max.idle.ms",

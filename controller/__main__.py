@@ -13,6 +13,7 @@ from ..proto.operating_system import USE_WSL
 if sys.platform == "win32":  # before the other imports, which fail there
     sys.exit(USE_WSL)
 
+from ..cluster.process.memory_limit import fit_into_memory_limit
 from ..cluster.process.node_main import FAILED, NEEDS_A_HUMAN, argument_parser, run_process, serve
 from ..cluster.process.system_clock import SystemClock
 from .config import ControllerConfig
@@ -58,6 +59,7 @@ async def run(
     on_ready: Callable[[], None] | None = None,
 ) -> int:
     """Runs the controller on this loop; returns the exit code."""
+    fit_into_memory_limit(brokers=0, other_processes=1)
     controller = _Controller(config, new_quorum=new_quorum, first_users=first_users)
     return await serve(
         "controller", config, controller, exit_code_of, failure_event="controller_failed", on_ready=on_ready

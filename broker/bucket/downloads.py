@@ -16,6 +16,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from ...cluster.clock import Clock
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...proto.bucket_pb2 import BlockAborts
 from ...proto.records.batch import Buffer, batches
 from ...transport.budget import Budget
@@ -27,6 +28,8 @@ from .store import BucketError, Store
 
 BYTES_MAX: Final = 64 << 20
 """A block with one very large batch may exceed it, if it is the only one."""
+_BYTES_MIN: Final = 16 << 20
+"""Enough for a reader to download the next block while it reads one."""
 RETRY_MS: Final = 1_000
 """For this long, readers get the error of a failed download."""
 _CHARGE_BYTES_MIN: Final = 256 << 10
@@ -81,7 +84,8 @@ class Downloads:
         self._store = store
         self._clock = clock
         self._quotas = quotas
-        self.memory: Final = Budget[_Download]("downloads", BYTES_MAX, factor=_SHARE_FACTOR)
+        bytes_max = MEMORY_SCALE.of(BYTES_MAX, at_least=_BYTES_MIN)
+        self.memory: Final = Budget[_Download]("downloads", bytes_max, factor=_SHARE_FACTOR)
         self._downloads: OrderedDict[Block, _Download] = OrderedDict()  # the one that was used last is last
         # Clients do not share a download before it begins, or one would wait for the quota of another.
         self._waiting: dict[tuple[Requester, Block], _Download] = {}
@@ -215,7 +219,7 @@ class Downloads:
         """Reserves memory for a download, which all readers share from then on. Returns False if none is free."""
         owner = download.requester.owner
         size_bytes = max(download.block.size_bytes, _CHARGE_BYTES_MIN)
-        if self.memory.total + size_bytes > BYTES_MAX // 2:
+        if self.memory.total + size_bytes > self.memory.limit // 2:
             self._make_room(owner, size_bytes, is_awaited=is_awaited)
         if not self.memory.admits(owner, size_bytes) and (self.memory.total or not is_awaited):
             return False
@@ -238,7 +242,7 @@ class Downloads:
 
         # Blocks that were read to their end give way at half the limit, so that one reader does not use all of it.
         for download in drained:
-            if self.memory.total + size_bytes > BYTES_MAX // 2:
+            if self.memory.total + size_bytes > self.memory.limit // 2:
                 self._forget(download)
         for download in overdue:
             has_as_much = self.memory.held_by(download.requester.owner) >= self.memory.held_by(owner)

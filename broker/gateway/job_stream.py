@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.errors import (
     GroupAuthorizationFailedError,
@@ -128,7 +129,7 @@ class JobStream:
             yield TakeJobsResponse(joined=Joined(member_id=self.member_id))
             while (response := await self.outbox.next_response()) is not None:
                 yield response
-                if response.jobs and self._free_memory(response.jobs[-1].id) > _KEPT_BYTES_MAX:
+                if response.jobs and self._free_memory(response.jobs[-1].id) > MEMORY_SCALE.of(_KEPT_BYTES_MAX):
                     yield (response := TakeJobsResponse())
             if self._failure is not None:
                 raise self._failure

@@ -13,13 +13,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.acls import normal_host
 from ...cluster.security.rates import SampledRate
 from ...transport.budget import Budget
 from ..access.long_requests import LongRequests
 from ..access.unsent_responses import UnsentResponses
-from ..listeners import KafkaConfig
+from ..listeners import QUEUED_REQUEST_BYTES, KafkaConfig
 from ..membership.cut_off import CUT_OFF
 
 logger = logging.getLogger(__name__)
@@ -31,6 +32,8 @@ _ARRIVAL_SECONDS_MAX: Final = 60.0
 """Only while others wait for its memory, a request must keep arriving, and be complete within a minute."""
 PAUSED_BYTES_MAX: Final = 256 * 1024 * 1024
 """For the read buffers of the connections that wait for memory."""
+_PAUSED_BYTES_MIN: Final = 64 * 1024 * 1024
+"""With less, a few dozen producers with TLS would be disconnected instead of slowed down."""
 _NEARLY_EMPTY: Final = 64
 """Long polls always hold a little of the memory for requests. Up to one part in this many counts as nothing."""
 
@@ -71,7 +74,8 @@ class ConnectionLimits:
         self.now: Final = self._loop.time
         self.log: Final = BoundedLog(logger)  # for what clients can cause
         self.requests: Final[Budget[LimitedConnection]] = Budget("kafka_requests", 0, close=_abort)
-        self.paused: Final[Budget[LimitedConnection]] = Budget("kafka_paused", PAUSED_BYTES_MAX, close=_abort)
+        paused_bytes_max = MEMORY_SCALE.of(PAUSED_BYTES_MAX, at_least=_PAUSED_BYTES_MIN)
+        self.paused: Final[Budget[LimitedConnection]] = Budget("kafka_paused", paused_bytes_max, close=_abort)
         self.places: Final[Budget[LimitedConnection]] = Budget(
             "kafka_connections", 0, factor=9, close=_abort, order=lambda connection: connection.active_at
         )
@@ -95,7 +99,7 @@ class ConnectionLimits:
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
         self._config = config
-        self.requests.limit = config.queued_request_bytes_max
+        self.requests.limit = MEMORY_SCALE.of_setting(config.queued_request_bytes_max, default=QUEUED_REQUEST_BYTES)
         self.places.limit = config.connections_max
         self._listeners_max = {listener.name: listener.connections_max for listener in config.listeners}
         rates = {"": config.connection_rate_max} | {
@@ -190,7 +194,7 @@ class ConnectionLimits:
     def unsent(self, connection: LimitedConnection, size: int) -> None:
         """Records how many bytes of responses wait for the client to read them."""
         self._unsent_responses.set(connection, connection.user, size)
-        self._unsent_responses.shed_soon()
+        self._unsent_responses.settle()
 
     # --- memory of requests ----------------------------------------------------------------------------------
 

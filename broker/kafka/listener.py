@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.held_port import hold_port, release_port
 from ...proto.errors import KafkaError
 from ..access.connections import OpenConnection
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from ..security.sasl.config import SaslConfig
     from ..security.sasl.mechanisms import Mechanisms
 
+_SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
+"""Linux doubles this value, which gives the size to which it would let a send buffer grow."""
 _BACKLOG: Final = 1024
 _DRAIN_STEP_SECONDS: Final = 0.01
 
@@ -93,6 +96,7 @@ class KafkaListener:
         for listener in self._config.listeners:
             try:
                 for bound in self._sockets[listener.name]:
+                    _limit_socket_buffers(bound)
                     bound.listen(_BACKLOG)  # uvloop would not report a failure
                     self._servers.append(await self._serve_at(bound, listener, broker))
             except OSError as error:
@@ -213,6 +217,13 @@ def _mechanisms(settings: SaslConfig, broker: BrokerContext) -> Mechanisms:
     from ..security.sasl.mechanisms import Mechanisms
 
     return Mechanisms(Credentials(broker.image), broker.password_checker, settings.oauth, settings.users)
+
+
+def _limit_socket_buffers(bound: socket.socket) -> None:
+    """Shrinks the kernel's buffers for the connections of a port, because cgroups of version 2 count them, too."""
+    if MEMORY_SCALE.is_reduced:
+        for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
+            bound.setsockopt(socket.SOL_SOCKET, option, MEMORY_SCALE.of(_SOCKET_BUFFER_BYTES))
 
 
 def _refused(config: ListenerConfig, error: OSError) -> KafkaError:

@@ -14,6 +14,7 @@ from collections import OrderedDict
 from contextlib import nullcontext
 from typing import Final
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import CorruptRecordError, InvalidRecordError, KafkaError
 from ...proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader
@@ -155,7 +156,7 @@ class BatchCache:
             return
         if not self._batches:
             asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._clear_if_idle)
-        while self._size_bytes > CACHE_BYTES_MAX:
+        while self._size_bytes > MEMORY_SCALE.of(CACHE_BYTES_MAX):
             self._size_bytes -= self._batches.popitem(last=False)[1].size_bytes
         self._batches[key] = batch
         self._size_bytes += batch.size_bytes

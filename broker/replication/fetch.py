@@ -164,7 +164,7 @@ class Reader:
         return await leader.still_leads(self._in_touch) and (bool(leader.state.possible_successors) or self._in_touch())
 
     def read(self, fetch: Fetch, user: str = "", requester: Requester = BROKER) -> list[FetchOutcome]:
-        """Reads what is available now: at least one batch, if there is any.
+        """Reads what is available now.
 
         After a wait, partitions that had nothing new are read again only if they have changed.
 
@@ -172,7 +172,7 @@ class Reader:
         :param requester: the client that pays for downloads from the bucket
         """
         left_bytes = fetch.max_bytes
-        nothing_yet = True
+        min_one_batch = fetch.min_one_batch
         outcomes = []
         partitions = fetch.partitions
         first = fetch.first
@@ -181,15 +181,21 @@ class Reader:
             place = turn % count
             outcome = _unchanged_outcome(fetch, place) if place in fetch.caught_up else None
             if outcome is None:
-                outcome = self._read_one(fetch, partitions[place], left_bytes, nothing_yet, user, requester)
+                outcome = self._read_one(fetch, partitions[place], left_bytes, min_one_batch, user, requester)
             outcomes.append(outcome)
             if outcome.records:
-                nothing_yet = False
+                min_one_batch = False
                 left_bytes -= len(outcome.records)
         return outcomes[-first:] + outcomes[:-first] if first else outcomes
 
     def _read_one(
-        self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str, requester: Requester
+        self,
+        fetch: Fetch,
+        request: PartitionFetch,
+        left_bytes: int,
+        min_one_batch: bool,
+        user: str,
+        requester: Requester,
     ) -> FetchOutcome:
         leading = self._partitions.leading(
             request.topic, request.topic_id, request.partition, request.current_leader_epoch
@@ -258,7 +264,7 @@ class Reader:
             )
         end_offset = last_stable_offset if fetch.read_committed else high_watermark
         aborted: Sequence[AbortedTransaction] | None = () if fetch.read_committed else None
-        has_room = nothing_yet or (left_bytes > 0 and request.partition_max_bytes > 0)
+        has_room = min_one_batch or (left_bytes > 0 and request.partition_max_bytes > 0)
         if request.fetch_offset >= end_offset or not has_room:
             partition.traffic.fetches += 1
             return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted)
@@ -270,7 +276,7 @@ class Reader:
                 requester,
                 max_bytes=max(min(request.partition_max_bytes, left_bytes), 0),
                 end_offset=end_offset,
-                min_one_batch=nothing_yet,
+                min_one_batch=min_one_batch,
                 large_bytes_max=self._large_responses.free_for(user),
             )
         except Downloading:

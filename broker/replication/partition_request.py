@@ -132,11 +132,13 @@ class Fetch(Value):
         confirmed: set[tuple[str, int, LeaderEpoch]] | None = None,
         beside_aborted: list[str] | None = None,
         caught_up: dict[int, Any] | None = None,
+        min_one_batch: bool = True,
     ) -> None:
         self.partitions: Final = partitions
         self.max_wait_ms: Final = max_wait_ms
         self.min_bytes: Final = min_bytes
-        self.max_bytes: Final = max_bytes  # for all partitions; the first batch is read even if it is larger
+        self.max_bytes: Final = max_bytes  # for all partitions
+        self.min_one_batch: Final = min_one_batch  # the first batch is read even if it is larger than `max_bytes`
         self.read_committed: Final = read_committed
         # Followers may answer too, with records that they know to be committed (KIP-392).
         self.from_any_replica: Final = from_any_replica

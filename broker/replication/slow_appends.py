@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.clock import Clock
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...proto.errors import ErrorCode, InvalidTxnStateError, KafkaError, NotLeaderOrFollowerError
 from ...proto.identifiers import Offset, TopicId, TopicPartition
 from .batches.batch_preparation import BatchPreparation
@@ -226,7 +227,7 @@ class SlowAppends:
     @property
     def full(self) -> bool:
         """See `UNPREPARED_BYTES_MAX`."""
-        return self._uncounted_bytes >= UNPREPARED_BYTES_MAX and not self._closing
+        return self._uncounted_bytes >= MEMORY_SCALE.of(UNPREPARED_BYTES_MAX) and not self._closing
 
     async def wait_for_capacity(self) -> None:
         """Returns once more batches may be added, or when the broker stops and refuses them."""

@@ -15,6 +15,7 @@ from time import monotonic
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.security.acls import normal_host
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ...transport.budget import Budget
@@ -28,6 +29,8 @@ from .peer import peer_address
 CALLS_MAX: Final = CLIENT_CALLS_MAX // 2
 """gRPC's own limit is higher, because it refuses everybody alike."""
 REQUEST_BYTES_MAX: Final = 8 * GRPC_MESSAGE_BYTES_MAX
+_REQUEST_BYTES_MIN: Final = 2 * (GRPC_MESSAGE_BYTES_MAX + 1024 * 1024)
+"""A user's half must hold the largest message, with the frames around it."""
 UNREAD_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
 """A connection may have this much and one more response with records unread."""
 COPIES: Final = 3
@@ -45,9 +48,10 @@ class GrpcMemory:
         self.large: Final = large
         self.responses: Final = responses or UnsentResponses()
         self.calls: Final = Budget("grpc_calls", CALLS_MAX, close=GrpcConnection.abort)
-        self.requests: Final = Budget("grpc_requests", REQUEST_BYTES_MAX, close=GrpcConnection.abort)
+        request_bytes_max = MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN)
+        self.requests: Final = Budget("grpc_requests", request_bytes_max, close=GrpcConnection.abort)
         self.fetch_partitions: Final = Budget("grpc_fetch_partitions", FETCH_PARTITIONS_MAX, close=GrpcConnection.abort)
-        self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * UNPREPARED_BYTES_MAX)
+        self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * MEMORY_SCALE.of(UNPREPARED_BYTES_MAX))
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
         self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
         self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
@@ -145,7 +149,7 @@ class GrpcConnection:
             self._read_at = asyncio.get_running_loop().time()
         if change < 0 or not self.is_expelled:
             responses.add(self, self.user, change)
-            responses.shed_soon()
+            responses.settle()
 
     @property
     def is_full(self) -> bool:
@@ -153,6 +157,8 @@ class GrpcConnection:
 
     def _is_user_full(self) -> bool:
         responses = self._memory.responses
+        if responses.is_reduced:
+            return responses.must_wait(self.user)
         return responses.held_by(self.user) > 0 and responses.available(self.user) < COPIES * USUAL_BATCH_BYTES_MAX
 
     async def admit(self) -> None:
@@ -174,6 +180,9 @@ class GrpcConnection:
         A connection that does not read must not stop the user's others forever, so it is closed after a while.
         """
         responses = self._memory.responses
+        if responses.is_reduced:
+            await responses.wait_for_turn(self.user)
+            return
         now_s = asyncio.get_running_loop().time
         responses.report("paused", self.user)
         async with self._memory.turns.setdefault(self.user, asyncio.Lock()):  # so that only one call keeps looking

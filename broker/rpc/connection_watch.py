@@ -96,7 +96,7 @@ class ConnectionWatch:
         self._looked_s = 0.0
         self._usual_bytes = sys.maxsize  # the memory of the process when no client hides anything
         self._closed_s = -inf  # when `arriving` last closed a connection
-        self.arriving: Final = Budget("grpc_arriving", REQUEST_BYTES_MAX, close=_refuse)
+        self.arriving: Final = Budget("grpc_arriving", memory.requests.limit, close=_refuse)
         connections_max = min(grpc_connections_max() or CONNECTIONS_MAX, CONNECTIONS_MAX)
         self.places: Final = Budget(
             "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda connection: -connection.since_s

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Final
 
+from ...cluster.memory_scale import MEMORY_SCALE
+
 if TYPE_CHECKING:
     from .batch_excerpt import BatchExcerpts
 
 BYTES_MAX: Final = 32 * 1024 * 1024
+_BYTES_MIN: Final = 12 * 1024 * 1024
+"""A batch that does not fit would be decompressed again for each delivery."""
 
 
 class CutBatches:
@@ -16,7 +20,7 @@ class CutBatches:
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self._batches: dict[Hashable, BatchExcerpts] = {}
-        self._free_bytes = bytes_max
+        self._free_bytes = MEMORY_SCALE.of(bytes_max, at_least=_BYTES_MIN)
 
     def get(self, owner: Hashable) -> BatchExcerpts | None:
         return self._batches.get(owner)

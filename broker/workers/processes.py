@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
 from ...proto.identifiers import BrokerId
 from .errors import WorkerError
@@ -72,7 +73,7 @@ class Workers:
         level = logging.getLevelName(logging.getLogger().level)
         for worker_id in self._ids:
             command = [sys.executable, "-P", "-m", "klamm.broker", "--config", "-", "--worker", str(worker_id)]
-            command += ["--log-level", level, *self._options]
+            command += ["--log-level", level, "--buffer-factor", str(MEMORY_SCALE.factor), *self._options]
             # In a session of its own, Ctrl-C on a terminal reaches only the broker, which passes it on.
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
             self._running[worker_id] = process

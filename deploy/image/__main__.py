@@ -160,11 +160,17 @@ def _run(
     log_dir_lost = _is_true(environment, "KLAMM_LOG_DIR_LOST")
     given = argparse.Namespace(config=file, log_level=settings.log_level)
     on_ready = partial(_on_ready, settings, registry)
+    other_processes = 0 if registry is None else 2  # a registry parses schemas in a second process
 
     async def run_combined(config: CombinedConfig) -> int:
         _note_address(config.broker)
         await first_start.format_if_new(config.controller, config.broker.log_dirs)
-        return await run_node(config, log_dir_lost=log_dir_lost, on_ready=partial(on_ready, config.broker))
+        return await run_node(
+            config,
+            log_dir_lost=log_dir_lost,
+            on_ready=partial(on_ready, config.broker),
+            other_processes=other_processes,
+        )
 
     async def run_controller(config: ControllerConfig) -> int:
         await first_start.format_if_new(config, ())
@@ -172,7 +178,9 @@ def _run(
 
     async def run_broker(config: BrokerConfig) -> int:
         _note_address(config)
-        return await broker.run(config, log_dir_lost=log_dir_lost, on_ready=partial(on_ready, config))
+        return await broker.run(
+            config, log_dir_lost=log_dir_lost, on_ready=partial(on_ready, config), other_processes=other_processes
+        )
 
     def loader(load: Callable[[Path, ConfigErrors], Config]) -> Callable[[Path], Config]:
         return lambda path: load(path, _errors_so_far(settings))

@@ -17,6 +17,7 @@ if sys.platform == "win32":  # before the other imports, which fail there
 
 from ...broker import __main__ as broker
 from ...cluster.process.allocator import keep_freed_memory
+from ...cluster.process.memory_limit import fit_into_memory_limit
 from ...cluster.process.node_main import argument_parser, run_process, serve
 from ...cluster.security.scram_credential import ScramCredential
 from ...controller import __main__ as controller
@@ -57,11 +58,16 @@ async def run_node(
     log_dir_lost: bool = False,
     testing: Path | None = None,
     on_ready: Callable[[], None] | None = None,
+    other_processes: int = 0,
 ) -> int:
-    """Runs the node on this loop; returns the exit code."""
+    """Runs the node on this loop; returns the exit code.
+
+    `other_processes` is the number of processes that share its memory limit, not counting its workers.
+    """
     from .combined import CombinedNode
 
     keep_freed_memory()
+    fit_into_memory_limit(brokers=config.broker.num_workers, other_processes=other_processes)
     node = CombinedNode(config, new_quorum=new_quorum, first_users=users, log_dir_lost=log_dir_lost, testing=testing)
     return await serve("node", config, node, exit_code_of, failure_event="node_failed", on_ready=on_ready)
 

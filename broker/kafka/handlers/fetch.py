@@ -13,6 +13,7 @@ The list of aborted transactions is null under read_uncommitted: to some clients
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -56,8 +57,15 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
         return write_response(context, request, *session.response(()))
     fetch, unknown = fetch_of(session.partitions, request, context)
     partitions = context.partitions
-    outcomes = partitions.read(fetch)
-    waiting = None if unknown else partitions.wait_for_records(fetch, outcomes)
+    unsent = broker.unsent_responses
+    user = context.client.owner
+    outcomes: Sequence[FetchOutcome] = ()
+    waiting: asyncio.Future[None] | None
+    if unsent.must_wait(user):
+        waiting = unsent.wait_for_turn(user, fetch.max_wait_ms)
+    else:
+        outcomes = partitions.read(fetch)
+        waiting = None if unknown else partitions.wait_for_records(fetch, outcomes)
 
     def response(outcomes: Sequence[FetchOutcome]) -> Parts:
         throttle = context.throttle
@@ -72,7 +80,9 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
 
     def read_again(_: object) -> Parts:
         # Many fetches may have waited for the same records, and each response leaves less memory for the next one.
-        max_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
+        if unsent.must_wait(user):
+            return response(partitions.read(fetch.replace(max_bytes=0, min_one_batch=False)))
+        max_bytes = unsent.bytes_for_one(user)
         return response(partitions.read(fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)))
 
     return Deferred(waiting, read_again)

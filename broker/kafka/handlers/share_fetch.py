@@ -95,7 +95,15 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
 async def _acquire(request: Any, session: ShareSession, context: RequestContext) -> Sequence[Acquisition]:
     broker = context.broker
     throttle = context.throttle
-    room_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
+    unsent = broker.unsent_responses
+    user = context.client.owner
+    wait_ms = limit_wait(request.max_wait // _MS)
+    if unsent.must_wait(user):
+        await unsent.wait_for_turn(user, wait_ms)
+        if unsent.must_wait(user):
+            return ()
+        wait_ms = 0
+    room_bytes = unsent.bytes_for_one(user)
     max_bytes = max(0, min(request.max_bytes, broker.config.fetch_bytes_max, room_bytes))
     if throttle is not None:
         max_bytes = throttle.limit_fetch(max_bytes)
@@ -104,7 +112,7 @@ async def _acquire(request: Any, session: ShareSession, context: RequestContext)
         is_strict=getattr(request, "share_acquire_mode", _BATCH_OPTIMIZED) == _RECORD_LIMIT,
         max_bytes=max_bytes,
         min_bytes=min(request.min_bytes, max_bytes),
-        max_wait_ms=limit_wait(request.max_wait // _MS),
+        max_wait_ms=wait_ms,
     )
     acquisitions = await context.shares.acquire(session.member, tuple(session.partitions), limits)
     if (

@@ -10,6 +10,7 @@ from ....cluster.settings.setting import setting
 from .offset_map import BYTES_PER_KEY
 
 _MEBIBYTE: Final = 1024 * 1024
+DEDUPE_BUFFER_BYTES: Final = 128 * _MEBIBYTE
 
 
 def _parse_rate(text: str) -> float:
@@ -40,10 +41,11 @@ class LogCleanerConfig:
     )
     dedupe_buffer_size: int = setting(
         "log.cleaner.dedupe.buffer.size",
-        128 * _MEBIBYTE,
+        DEDUPE_BUFFER_BYTES,
         parse_int(minimum=_MEBIBYTE),
         f"The memory for the keys of one compaction run. Each key takes {BYTES_PER_KEY} bytes; a log with more keys "
-        "is compacted in several runs.",
+        "is compacted in several runs. A [memory limit](../security/memory.md#run-with-a-memory-limit) may reduce the "
+        "default.",
     )
     io_max_bytes_per_second: float = setting(
         "log.cleaner.io.max.bytes.per.second",

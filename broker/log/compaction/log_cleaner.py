@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from ....cluster.clock import Clock
 from ....cluster.confirmed_clock import confirmed_wall_ms
+from ....cluster.memory_scale import MEMORY_SCALE
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
@@ -34,7 +35,7 @@ from ..partition_log import PartitionLog
 from ..scrub import check_identities, confirm_damage
 from ..segments.segment import Segment
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
-from .cleaner_config import LogCleanerConfig
+from .cleaner_config import DEDUPE_BUFFER_BYTES, LogCleanerConfig
 from .offset_map import BYTES_PER_KEY, OffsetMap
 
 if TYPE_CHECKING:
@@ -306,7 +307,8 @@ class LogCleaner:
         self._running = (log, cleaning)
         needed = [segment for _, segment in parts]
         try:
-            keys_max = self._config.dedupe_buffer_size // BYTES_PER_KEY
+            buffer_bytes = MEMORY_SCALE.of_setting(self._config.dedupe_buffer_size, default=DEDUPE_BUFFER_BYTES)
+            keys_max = buffer_bytes // BYTES_PER_KEY
             offsets = await to_the_end(
                 asyncio.to_thread(
                     cleaning.map_offsets, dirty, cleanable.first_dirty_offset, cleanable.end_offset, keys_max

@@ -13,6 +13,7 @@ from .... import __version__
 from ....proto.build_info import BUILD
 from ....transport.local_sockets import open_descriptors
 from ....transport.tls.certificates import expiry_times
+from ...memory_scale import MEMORY_SCALE
 from .config import MonitoringConfig
 from .dialect import translated
 from .http_listener import HttpListener, HttpListenerError, Monitored
@@ -93,6 +94,9 @@ class ProcessMetrics:
         yield counter("process_cpu_seconds_total", "Processor time of the node.", usage.ru_utime + usage.ru_stime)
         yield gauge("process_resident_memory_bytes", "Memory of the node.", memory.rss)
         yield gauge("process_virtual_memory_bytes", "Address space of the node.", memory.vms)
+        if MEMORY_SCALE.limit_bytes is not None:
+            yield gauge("klamm_memory_limit_bytes", "The memory limit at the node's start.", MEMORY_SCALE.limit_bytes)
+        yield gauge("klamm_memory_buffer_factor", "Below 1 if the memory limit shrinks buffers.", MEMORY_SCALE.factor)
         yield gauge("process_start_time_seconds", "When the node started, in Unix time.", self._started_at)
         yield gauge("process_open_fds", "Open file descriptors.", len(open_descriptors()))
         yield gauge(

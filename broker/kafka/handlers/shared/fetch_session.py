@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from .....cluster.memory_scale import MEMORY_SCALE
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ELEMENTS_MAX, ClientLimit
@@ -151,7 +152,9 @@ class FetchSessions:
         self._eviction_ms = eviction_ms
         self._sessions: dict[int, FetchSession] = {}  # least recently used first
         self.budget: Final[Budget[FetchSession]] = Budget(
-            "fetch_session_partitions", CACHED_PARTITIONS_MAX, close=lambda session, _: self._remove(session)
+            "fetch_session_partitions",
+            MEMORY_SCALE.of(CACHED_PARTITIONS_MAX),
+            close=lambda session, _: self._remove(session),
         )
         self._refused_until_ms = 0  # until then, a full cache refuses sessions up to the last refused size
         self._refused_size = 0

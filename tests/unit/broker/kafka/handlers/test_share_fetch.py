@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
+from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
@@ -350,3 +351,16 @@ async def test_the_share_sessions_of_a_user_have_only_so_many_partitions(it: Sha
         await first.fetch(max_wait=timedelta(0))
         refused = await Member(client, first.partition, "b", 2).fetch(max_wait=timedelta(0))
         assert refused.error_code == ErrorCode.share_session_limit_reached and budget.total == 1
+
+
+@with_share_leader()
+async def test_nothing_is_acquired_while_a_memory_limit_leaves_no_room(it: ShareLeader) -> None:
+    unsent: Any = it.broker.context.unsent_responses
+    unsent.is_reduced = True
+    other = Mock(idle_since=asyncio.get_running_loop().time)
+    unsent.set(other, "other", unsent.limit)
+    async with listening(it) as served, member_of(it, served) as member:
+        await it.fill(5)
+        assert acquired(await member.fetch(max_wait=timedelta(milliseconds=20))) == []
+        unsent.release(other)
+        assert acquired(await member.fetch()) == [(0, 4, 1)]

@@ -1,0 +1,107 @@
+"""A node with a limit of 256 MiB slows its clients down. It is not killed, and it disconnects none of them."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from typing import Final
+
+import confluent_kafka
+import docker
+import pytest
+from klamm.client import Consumer, Producer
+
+CLIENTS: Final = 32
+PARTITIONS: Final = 24
+VALUE: Final = os.urandom(900_000)
+KAFKA: Final = ("127.0.0.1", 9092)
+GRPC: Final = "127.0.0.1:9192"
+_PARTITION_HEAD: Final = struct.Struct(">ih20xi")  # in a response of Fetch 4: partition, error, size of the records
+_RESPONSE_HEAD_BYTES: Final = 24
+
+
+@pytest.fixture(autouse=True)
+def limited_node(docker_client: docker.DockerClient, image: str) -> Iterator[None]:
+    node = docker_client.containers.run(
+        image,
+        detach=True,
+        network_mode="host",  # a published port would hide the addresses of the clients
+        mem_limit="256m",
+        memswap_limit="256m",
+        environment={"KAFKA_NUM_PARTITIONS": PARTITIONS, "KAFKA_MESSAGE_MAX_BYTES": 16 << 20},
+    )
+    try:
+        assert node.exec_run("klamm status --wait").exit_code == 0, node.logs().decode()
+        yield
+        node.reload()
+        assert node.status == "running", node.attrs["State"]
+        assert b"action=closed" not in node.logs()
+        print(node.exec_run("grep VmHWM /proc/1/status").output.decode())
+    finally:
+        node.remove(force=True, v=True)
+
+
+def test_kafka_consumers_from_eight_addresses_catch_up() -> None:
+    producer = confluent_kafka.Producer({"bootstrap.servers": "{}:{}".format(*KAFKA)})
+    for partition in range(PARTITIONS):
+        producer.produce("orders", VALUE, partition=partition)
+    assert producer.flush(120) == 0
+    all_have_a_response = threading.Barrier(CLIENTS, timeout=120)
+
+    def catch_up(number: int) -> None:
+        source = (f"127.0.0.{1 + number % 8}", 0)
+        missing = set(range(PARTITIONS))
+        with socket.create_connection(KAFKA, 120, source) as connection, connection.makefile("rb") as responses:
+            for attempt in range(20 * PARTITIONS):
+                connection.sendall(fetch_request(missing))
+                size = int.from_bytes(responses.read(4))
+                if attempt == 0:
+                    all_have_a_response.wait()
+                missing -= set(partitions_with_records(responses.read(size)))
+                if not missing:
+                    break
+        assert not missing
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        list(pool.map(catch_up, range(CLIENTS)))
+
+
+def test_consumers_of_the_sdk_catch_up_with_a_large_record_among_the_others() -> None:
+    values = [VALUE] * PARTITIONS + [VALUE * 12]
+    with Producer(bootstrap_servers=GRPC, max_request_size=16 << 20) as producer:
+        for number, value in enumerate(values):
+            producer.send("orders", value, partition=number % PARTITIONS)
+
+    def catch_up(_: int) -> int:
+        with Consumer(
+            "orders", bootstrap_servers=GRPC, auto_offset_reset="earliest", consumer_timeout_ms=120_000
+        ) as consumer:
+            return sum(record.value in values for record in islice(consumer, len(values)))
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        assert list(pool.map(catch_up, range(CLIENTS))) == [len(values)] * CLIENTS
+
+
+def fetch_request(partitions: set[int]) -> bytes:
+    """Returns a request with the default sizes of Kafka's clients, which cannot choose their source address."""
+    header = struct.pack(">hhih", 1, 4, 0, 0)
+    limits = struct.pack(">iiiib", -1, 500, 1, 50 << 20, 0)
+    topic = struct.pack(">ih6si", 1, 6, b"orders", len(partitions))
+    positions = b"".join(struct.pack(">iqi", partition, 0, 1 << 20) for partition in partitions)
+    request = header + limits + topic + positions
+    return len(request).to_bytes(4) + request
+
+
+def partitions_with_records(response: bytes) -> Iterator[int]:
+    position = _RESPONSE_HEAD_BYTES
+    while position < len(response):
+        partition, error, size = _PARTITION_HEAD.unpack_from(response, position)
+        assert error == 0
+        position += _PARTITION_HEAD.size + size
+        if size > len(VALUE):
+            yield partition

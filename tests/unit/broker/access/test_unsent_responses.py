@@ -1,0 +1,104 @@
+"""Under a small memory limit, consumers take turns instead of losing their connections."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from harness.kafka_fetch import NEWEST, fetch, fetch_fields, fill, partitions_of
+from harness.kafka_listener import one_broker, run_as_a_broker_does, soon
+from klamm.broker.access.unsent_responses import UnsentResponses
+from klamm.broker.rpc.client_memory import GrpcMemory
+from klamm.cluster.memory_scale import MEMORY_SCALE
+
+MIB = 1 << 20
+
+
+@pytest.fixture(autouse=True)
+def budget_of_32_mib(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(MEMORY_SCALE, "factor", 1 / 16)
+
+
+def hold(unsent: UnsentResponses, user: str, size_bytes: int, *, is_reading: bool = True) -> Mock:
+    connection = Mock(idle_since=lambda: math.inf if is_reading else -math.inf)
+    unsent.set(connection, user, size_bytes)
+    unsent.shed()
+    return connection
+
+
+@pytest.mark.parametrize("users", [1, 8, 100])
+@pytest.mark.parametrize("batch_bytes", [MIB, 15 * MIB, 128 * MIB])
+def test_fetches_exceed_the_budget_by_at_most_one_batch_and_close_nobody(users: int, batch_bytes: int) -> None:
+    unsent = UnsentResponses()
+    for number in range(100):
+        user = f"user-{number % users}"
+        if not unsent.must_wait(user):
+            hold(unsent, user, batch_bytes)
+    assert batch_bytes <= unsent.total < 32 * MIB + batch_bytes
+    assert not unsent.actions["closed"]
+
+
+def test_a_user_who_piles_up_other_responses_leaves_room_for_others() -> None:
+    unsent = UnsentResponses()
+    for _ in range(100):
+        hold(unsent, "ann", MIB)
+    assert unsent.actions["closed"]
+    assert not unsent.must_wait("bob")
+
+
+def test_only_a_stalled_connection_is_closed_for_a_waiting_fetch() -> None:
+    async def main() -> None:
+        unsent = UnsentResponses()
+        reading = hold(unsent, "ann", 20 * MIB)
+        stalled = hold(unsent, "bob", 15 * MIB, is_reading=False)
+        await unsent.wait_for_turn("eve", 0)
+        assert stalled.abort.called and not reading.abort.called
+        assert not unsent.must_wait("eve")
+
+    run_as_a_broker_does(main())
+
+
+def test_grpc_consumers_are_served_in_order_even_if_one_gives_up() -> None:
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        served = []
+
+        async def consume(port: int) -> None:
+            connection = memory.of(f"ipv4:10.0.0.1:{port}")
+            await connection.admit()
+            assert memory.responses.total == 0
+            release = connection.hold(16 * MIB)
+            served.append(port)
+            await asyncio.sleep(0)
+            release()
+
+        consumers = [asyncio.create_task(consume(port)) for port in (1, 2, 3, 4)]
+        await asyncio.sleep(0)
+        consumers.pop(1).cancel()
+        await asyncio.gather(*consumers)
+        assert served == [1, 3, 4]
+
+    run_as_a_broker_does(main())
+
+
+def test_a_kafka_fetch_gets_no_records_until_memory_is_free(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with one_broker(tmp_path) as (broker, served), served.client() as client:
+            await broker.create_topic("t", [1])
+            batch = await fill(broker, "t", 0, b"x")
+            unsent = broker.context.unsent_responses
+            other = hold(unsent, "other", 32 * MIB)
+            [empty] = partitions_of(await fetch(broker, client, {"t": {0: {}}}))
+            assert (empty.error_code, empty.high_watermark, empty.records) == (0, 1, b"")
+
+            client.send("fetch", NEWEST, **fetch_fields(broker, {"t": {0: {}}}, wait_ms=60_000))
+            await soon(lambda: unsent.actions["paused"] == 2)
+            unsent.release(other)
+            unsent.settle()
+            _, response = await client.receive()
+            assert partitions_of(response)[0].records == batch
+
+    run_as_a_broker_does(main())
