@@ -106,9 +106,9 @@ async def run(
     """
     from .server import BrokerServer
 
-    keep_freed_memory()
     if config.worker_of is None:
         fit_into_memory_limit(brokers=config.num_workers, other_processes=other_processes)
+    keep_freed_memory()
     server = BrokerServer(
         config,
         on_replicas=LongLivedReplicas().counted,

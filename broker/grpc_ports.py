@@ -10,6 +10,7 @@ from typing import Final
 
 import grpc.aio
 
+from ..cluster.memory_scale import MEMORY_SCALE
 from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.process.open_files import grpc_connections_max, node_connections_max
 from ..cluster.process.standard_services import add_standard_services
@@ -18,7 +19,7 @@ from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
 from ..proto.errors import KafkaError
 from ..proto.identifiers import GRPC_LISTENER
 from ..proto.operating_system import can_share_held_port
-from ..transport.channels import broker_server, node_server, open_node_port, open_port
+from ..transport.channels import WINDOW_BYTES, broker_server, node_server, open_node_port, open_port
 from ..transport.node_network import SocketDirectoryError
 from ..transport.tls.certificates import Certificates
 from .components import BrokerComponents, GrpcServices
@@ -31,6 +32,9 @@ from .rpc.memory_guard import MemoryGuard
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
 NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
 """The services that only other brokers call."""
+
+_WINDOW_BYTES_MIN: Final = 64 * 1024
+"""HTTP/2 lets a client send this much before it has learned the server's window."""
 
 
 class GrpcPorts:
@@ -116,6 +120,7 @@ class GrpcPorts:
             *self._guards(components, services),
             connections_max=connections_max,
             setup_timeout_ms=self._config.network.setup_timeout_ms,
+            window_bytes=MEMORY_SCALE.of(WINDOW_BYTES, at_least=_WINDOW_BYTES_MIN),
         )
         try:
             self.ports[listener.name] = open_port(server, str(listen), certificates, require_client=require_client)

@@ -54,6 +54,10 @@ _CHANNEL: Final[Options] = (
 # A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds.
 _FAST_RECONNECT: Final[Options] = (("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 250))
 
+WINDOW_BYTES: Final = 1024 * 1024
+"""How much gRPC accepts for a stream that is not being read."""
+_WINDOW_OPTION: Final = "grpc.http2.lookahead_bytes"
+
 # A connection may die silently, for example when a firewall forgets it. TCP alone would notice after a quarter of an
 # hour.
 _PINGS: Final[Options] = (
@@ -63,7 +67,7 @@ _PINGS: Final[Options] = (
     # window, it pings only after silence, and the window limits what a ping can wait behind. The price is that a
     # connection carries about one window per round trip.
     ("grpc.http2.bdp_probe", 0),
-    ("grpc.http2.lookahead_bytes", 1024 * 1024),
+    (_WINDOW_OPTION, WINDOW_BYTES),
     ("grpc.http2.max_frame_size", 128 * 1024),  # frames would stay at 16 KiB, which costs more processor time
 )
 _KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000), *_PINGS)
@@ -213,15 +217,17 @@ def broker_server(
     *interceptors: grpc.aio.ServerInterceptor,
     connections_max: int | None = None,
     setup_timeout_ms: int = SETUP_TIMEOUT_MS,
+    window_bytes: int = WINDOW_BYTES,
 ) -> grpc.aio.Server:
     """Returns a broker's server for clients. It closes further connections at once, as all servers here do.
 
     It passes compressed requests on as they are. The interceptor `MemoryGuard` decompresses them.
     """
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
+    options = dict(_SERVER) | {_WINDOW_OPTION: window_bytes}
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*_SERVER, *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
+        options=(*options.items(), *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
         maximum_concurrent_rpcs=CLIENT_CALLS_MAX,
     )
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ...proto.delays import DELIVER_AFTER, LEVELS, find_deliver_after
-from ...proto.records.batch import COMPRESSION_MASK, MAGIC_V2, RecordBatchHeader, signed_batch
+from ...proto.records.batch import COMPRESSION_MASK, MAGIC_V2, Buffer, RecordBatchHeader, signed_batch
 from ...proto.records.key_hash import partition_for_key
 from ...proto.records.scan import write_varint
 
@@ -91,15 +91,17 @@ class Step:
         self._level_count = level_count
         self._partition_count = partition_count
         self._keyless_partition = keyless_partition % partition_count
-        self.due: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the topic
-        self.waiting: Final[defaultdict[Destination, list[bytes]]] = defaultdict(list)  # bodies for the ladder
+        self.due: Final[defaultdict[Destination, list[Buffer]]] = defaultdict(list)  # bodies for the topic
+        self.waiting: Final[defaultdict[Destination, list[Buffer]]] = defaultdict(list)  # bodies for the ladder
         self.size_bytes = 0
         self.memory_bytes = 0
 
     def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, source: Source) -> None:
         """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
         key_at, digits_at, digits = find_deliver_after(records, start)
-        body = records[key_at:end]
+        # A view saves a copy, but keeps its whole batch in memory, so only a record that ends the step gets one.
+        fills_step = end - start >= _RATIO_MAX * STEP_BYTES
+        body: Buffer = memoryview(records)[key_at:end] if fills_step else records[key_at:end]
         due_ms = max(0, int(digits or 0) - skipped_ms)
         if skipped_ms and digits:
             new_digits = b"%0*d" % (len(digits), due_ms)  # equally long, so that the header's length stays right
@@ -126,9 +128,9 @@ def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterab
     return sized(key) + sized(value) + write_varint(len(kept)) + encoded
 
 
-def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0, compression: int = 0) -> bytes:
+def batch_of(bodies: Sequence[Buffer], now_ms: int, flag: int = 0, compression: int = 0) -> bytes:
     """Returns a batch without a producer, whose records all have this timestamp. `compression` is a codec's number."""
-    pieces: list[bytes] = []
+    pieces: list[Buffer] = []
     for delta, body in enumerate(bodies):
         start = _RECORD_START + write_varint(delta)
         pieces += write_varint(len(start) + len(body)) + start, body  # a body may be large, so it is copied only once

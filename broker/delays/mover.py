@@ -19,6 +19,7 @@ from ...cluster.clock import Clock
 from ...cluster.confirmed_clock import earliest_wall_ms
 from ...cluster.delay_topics import Route, route_of, target_name
 from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.delays import LADDER_SUFFIX, resume_command
 from ...proto.errors import ErrorCode, KafkaError, MessageSizeTooLargeError, error_for
@@ -33,7 +34,7 @@ from ...transport.budget import Budget
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
 from ..peers.forwarder import Forwarder
-from ..replication.batches.batch_preparation import in_thread
+from ..replication.batches.batch_preparation import codec_lock, in_thread
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
@@ -50,8 +51,10 @@ REFUSED_WAIT_MS: Final = 16_000
 """A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
 MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
 """For the records that all movers hold, and their copies. They do not say who wrote them, so each topic has a share."""
-_MOVER_BYTES_MAX: Final = MEMORY_BYTES_MAX - DECOMPRESSED_BYTES_MAX
-"""A batch that needs more counts as this much. It can then still move, and does not block the small ones."""
+_MEMORY_BYTES_MIN: Final = DECOMPRESSED_BYTES_MAX * 3 // 2
+"""A compressed batch counts as the largest one until it is expanded, and must fit beside a few small steps."""
+_MOVER_SHARE_MAX: Final = 0.75
+"""A batch that needs more of the memory counts as this much. It can then still move, and does not block small ones."""
 _GZIP: Final = COMPRESSION_NAMES.index("gzip")
 _EXPANDED_BYTES_PER_SECOND: Final = 32 * 1024 * 1024
 """The top speed of all movers for compressed records. A few kilobytes could otherwise keep the event loop busy."""
@@ -70,20 +73,21 @@ class MoverHost:
         self.forwarder: Final = forwarder
         self.image: Final = forwarder.image
         self.clock: Final = clock
-        self.memory: Final = Budget[Mover]("delayed_records", MEMORY_BYTES_MAX)
+        bytes_max = MEMORY_SCALE.of(MEMORY_BYTES_MAX, at_least=_MEMORY_BYTES_MIN)
+        self.memory: Final = Budget[Mover]("delayed_records", bytes_max)
         self._short_of_memory: dict[Mover, None] = {}
-        self._codec = asyncio.Lock()
+        self._codec = codec_lock()
         self._pacing = asyncio.Lock()
         # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
         self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
         self.is_paused: Callable[[], bool] = lambda: False
 
     async def records_of(self, batch: bytes, header: RecordBatchHeader) -> bytes:
-        """Returns the uncompressed records. Movers take turns, because a codec briefly needs twice their size."""
+        """Returns the uncompressed records. Movers take turns, because a codec needs memory of its own."""
         async with self._codec if header.compression else nullcontext():
             return await uncompressed_records(batch, header)
 
-    async def encode(self, bodies: Sequence[bytes], flag: int, compression: int) -> bytes:
+    async def encode(self, bodies: Sequence[Buffer], flag: int, compression: int) -> bytes:
         """Returns a batch with the current time. Movers take turns at the codecs, as in `records_of`."""
         now_ms = earliest_wall_ms(self.clock)
         if not compression:
@@ -246,9 +250,10 @@ class Mover:
         """Returns the uncompressed records of a batch, or None if there is no memory to add them to the step."""
         host = self._host
         held_bytes = host.memory.amount_of(self)
+        bytes_max = int(_MOVER_SHARE_MAX * host.memory.limit)
 
         def needed_for(size_bytes: int) -> int:
-            return min(memory_to_move(len(data), step.memory_bytes + size_bytes), _MOVER_BYTES_MAX)
+            return min(memory_to_move(len(data), step.memory_bytes + size_bytes), bytes_max)
 
         # Nothing says how large a compressed batch is before it has been decompressed.
         size_bytes = self._known_size.get(header.base_offset) if header.compression else header.size_bytes
@@ -298,7 +303,7 @@ class Mover:
                 return
 
     async def _write(
-        self, route: Route, number: int, attributes: int, bodies: Sequence[bytes], *, is_due: bool
+        self, route: Route, number: int, attributes: int, bodies: Sequence[Buffer], *, is_due: bool
     ) -> None:
         """Appends to a partition of the topic, or to a level. It tries for as long as the step makes sense."""
         while True:
@@ -319,7 +324,7 @@ class Mover:
                     await self._pause_or_raise(route, f"Writing to the {destination} has failed: {error}")
 
     async def _append(
-        self, route: Route, number: int, attributes: int, bodies: Sequence[bytes], *, is_due: bool
+        self, route: Route, number: int, attributes: int, bodies: Sequence[Buffer], *, is_due: bool
     ) -> None:
         image = self._host.image()
         topic = image.topic_by_id(route.target if is_due else route.ladder)

@@ -21,7 +21,7 @@ from ...proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHead
 from ...proto.records.compression import records_of
 from ...proto.records.scan import read_varint, scan_records
 from ...proto.records_pb2 import LOG_APPEND_TIME, Record
-from ..replication.batches.batch_preparation import in_thread
+from ..replication.batches.batch_preparation import codec_lock, in_thread
 from ..replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_DECOMPRESSED_BYTES_MAX
 
 HEADERS_MAX: Final = 10_000
@@ -131,8 +131,9 @@ class BatchCache:
     def __init__(self) -> None:
         self._batches: OrderedDict[_Key, IndexedBatch] = OrderedDict()  # the least recently used first
         self._size_bytes = 0
-        self._one_at_a_time = asyncio.Lock()  # each may take a lot of memory, and several callers may want the same
+        self._one_at_a_time = codec_lock()  # each may take a lot of memory, and several callers may want the same
         self._was_used = False
+        self._has_timer = False
 
     async def get(
         self, topic: str, partition: int, data: Buffer, position: int, header: RecordBatchHeader
@@ -146,6 +147,7 @@ class BatchCache:
                 return await _index(batch, header, records)
             async with self._one_at_a_time if records is None else nullcontext():
                 if key not in self._batches:
+                    self._trim()  # a large batch must go before the next one is expanded
                     self._add(key, await _index(batch, header, records))
         self._was_used = True
         self._batches.move_to_end(key)
@@ -154,18 +156,23 @@ class BatchCache:
     def _add(self, key: _Key, batch: IndexedBatch) -> None:
         if key in self._batches:
             return
-        if not self._batches:
+        if not self._has_timer:
+            self._has_timer = True
             asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._clear_if_idle)
-        while self._size_bytes > MEMORY_SCALE.of(CACHE_BYTES_MAX):
-            self._size_bytes -= self._batches.popitem(last=False)[1].size_bytes
+        self._trim()
         self._batches[key] = batch
         self._size_bytes += batch.size_bytes
+
+    def _trim(self) -> None:
+        while self._size_bytes > MEMORY_SCALE.of(CACHE_BYTES_MAX):
+            self._size_bytes -= self._batches.popitem(last=False)[1].size_bytes
 
     def _clear_if_idle(self) -> None:
         if self._was_used:
             self._was_used = False
             asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._clear_if_idle)
         else:
+            self._has_timer = False
             self._batches.clear()
             self._size_bytes = 0
 

@@ -65,6 +65,17 @@ class GrpcMemory:
         calls = _CALL_BYTES * self.calls.total + _FETCH_PARTITION_BYTES * self.fetch_partitions.total
         return responses + 2 * self.requests.total + self.unprepared.total + calls
 
+    def take_request(self, connection: GrpcConnection, size_bytes: int) -> bool:
+        """Counts a request, or returns False if it must be refused.
+
+        Under a small memory limit, the budget is only as large as it is so that the largest message passes. Many users
+        together then get little more than one user's half.
+        """
+        if self.requests.total > MEMORY_SCALE.of(REQUEST_BYTES_MAX, at_least=_REQUEST_BYTES_MIN // 2):
+            self.requests.report("refused", connection.user)
+            return False
+        return self.requests.take(connection, connection.user, size_bytes)
+
     def of(self, peer: str) -> GrpcConnection:
         """Returns the connection that gRPC calls `peer`."""
         connection = self.connections.get(peer)

@@ -172,7 +172,7 @@ class _Call:
     def _fits(self, size: int) -> bool:
         """Counts a request of this size, or returns False."""
         if size > SMALL_BYTES_MAX and size > self._request_bytes and self._method.is_limited and not self._has_ended:
-            if not self._memory.requests.take(self._connection, self._connection.user, size - self._request_bytes):
+            if not self._memory.take_request(self._connection, size - self._request_bytes):
                 return False
             self._request_bytes = size
         return True

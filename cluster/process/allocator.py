@@ -13,6 +13,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
+from ..memory_scale import MEMORY_SCALE
+
 KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
 """Freed memory at the end of the heap that stays with the process for now."""
 FROM_HEAP_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -36,7 +38,11 @@ def keep_freed_memory() -> bool:
     if mallopt is None or any(name in os.environ for name in _VARIABLES):
         return False
     # One heap for all threads: `malloc_trim` does not shorten the heaps that gRPC's threads would get for themselves.
-    settings = {_TRIM_THRESHOLD: KEPT_BYTES_MAX, _MMAP_THRESHOLD: FROM_HEAP_BYTES_MAX, _ARENA_MAX: 1}
+    settings = {
+        _TRIM_THRESHOLD: MEMORY_SCALE.of(KEPT_BYTES_MAX),
+        _MMAP_THRESHOLD: MEMORY_SCALE.of(FROM_HEAP_BYTES_MAX),
+        _ARENA_MAX: 1,
+    }
     return all(mallopt(*setting) for setting in settings.items())
 
 

@@ -66,8 +66,8 @@ async def run_node(
     """
     from .combined import CombinedNode
 
-    keep_freed_memory()
     fit_into_memory_limit(brokers=config.broker.num_workers, other_processes=other_processes)
+    keep_freed_memory()
     node = CombinedNode(config, new_quorum=new_quorum, first_users=users, log_dir_lost=log_dir_lost, testing=testing)
     return await serve("node", config, node, exit_code_of, failure_event="node_failed", on_ready=on_ready)
 

@@ -6,8 +6,10 @@ compressors are imported on first use, so that a broker that never needs them sa
 
 from __future__ import annotations
 
+import io
 import mmap
 import struct
+import sys
 import zlib
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -41,6 +43,7 @@ _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_SIZE: Final = 16
 _BLOCK_SIZE: Final = struct.Struct(">i")
 _FIRST_GUESS_MIN: Final = 64 * 1024
+_PIECE_BYTES: Final = 2 * 1024 * 1024
 
 
 def records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = RECORD_BATCH_BYTES_MAX) -> bytes:
@@ -90,7 +93,7 @@ def _check_lz4_frame(descriptor: bytes) -> None:
 def decompress(data: bytes, compression: int, size_bytes_max: int) -> bytes:
     """Decompresses the bytes after the header; see `records_of`."""
     if compression == 1:
-        return _gunzip(data, size_bytes_max)
+        return _join(_gzip_pieces(data, size_bytes_max), size_bytes_max)
     if compression == 2:
         return _unsnappy(data, size_bytes_max)
     if compression == 3:
@@ -104,25 +107,37 @@ def _too_much(size_bytes_max: int) -> InvalidRecordError:
     return InvalidRecordError(f"the records of the batch come to more than {size_bytes_max} bytes uncompressed")
 
 
-def _gunzip(data: bytes, size_bytes_max: int) -> bytes:
-    parts: list[bytes] = []
-    left = size_bytes_max
-    while data:  # one for each member of the stream
-        if len(parts) >= _GZIP_MEMBERS_MAX:
+def _join(pieces: Iterator[bytes], size_bytes_max: int) -> bytes:
+    """Joins pieces as they come. `bytes.join` would hold all of them beside the result, which doubles the memory."""
+    joined = io.BytesIO(next(pieces, b""))  # neither this nor `getvalue` makes a copy
+    size_bytes = joined.seek(0, io.SEEK_END)
+    while size_bytes <= size_bytes_max:
+        piece = next(pieces, None)
+        if piece is None:
+            return joined.getvalue()
+        size_bytes += joined.write(piece)
+    raise _too_much(size_bytes_max)
+
+
+def _gzip_pieces(data: bytes, size_bytes_max: int) -> Iterator[bytes]:
+    # Each piece costs a copy of the remaining input, so a large input gets large pieces.
+    piece_bytes = min(max(len(data), _PIECE_BYTES), size_bytes_max + 1)
+    member_count = 0
+    while data:
+        member_count += 1
+        if member_count > _GZIP_MEMBERS_MAX:
             raise CorruptRecordError(f"the records are more than {_GZIP_MEMBERS_MAX} gzip members")
         member = zlib.decompressobj(wbits=31)
-        try:
-            part = member.decompress(data, left + 1)
-        except zlib.error as error:
-            raise CorruptRecordError(f"the records are not gzip: {error}") from error
-        left -= len(part)
-        if left < 0:
-            raise _too_much(size_bytes_max)
-        if not member.eof:
-            raise CorruptRecordError("the gzip stream of the records ends early")
-        parts.append(part)
+        while not member.eof:
+            try:
+                piece = member.decompress(data, piece_bytes)
+            except zlib.error as error:
+                raise CorruptRecordError(f"the records are not gzip: {error}") from error
+            if not piece and not member.eof:
+                raise CorruptRecordError("the gzip stream of the records ends early")
+            yield piece
+            data = member.unconsumed_tail
         data = member.unused_data
-    return parts[0] if len(parts) == 1 else b"".join(parts)
 
 
 def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
@@ -142,9 +157,15 @@ def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
             blocks.append(data[position : position + size])
             position += size
     try:
-        if sum(snappy.decompress_raw_len(block) for block in blocks) > size_bytes_max:
+        size_bytes = sum(snappy.decompress_raw_len(block) for block in blocks)
+        if size_bytes > size_bytes_max:
             raise _too_much(size_bytes_max)
-        return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
+        records = io.BytesIO(bytes(size_bytes))  # unlike a bytearray, it becomes bytes without a copy
+        written = 0
+        for block in blocks:
+            with records.getbuffer()[written:] as rest:
+                written += snappy.decompress_raw_into(block, rest)
+        return records.getvalue()
     except (DecompressionError, ValueError) as error:
         raise CorruptRecordError(f"the records are not snappy: {error}") from error
 
@@ -166,19 +187,23 @@ def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
         from cramjam import lz4
 
         return _decompress_with_cramjam("lz4", lz4.decompress_into, _first_lz4_frame(data), size_bytes_max)
-    try:
-        # The library allocates all of `max_length`, which would take most of the time for a small batch.
-        for size in (min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max + 1), size_bytes_max + 1):
-            records, _, has_ended = frame.decompress_chunk(frame.create_decompression_context(), data, max_length=size)
-            if has_ended:
-                break
-    except (RuntimeError, ValueError) as error:
-        raise CorruptRecordError(f"the records are not lz4: {error}") from error
-    if len(records) > size_bytes_max:
-        raise _too_much(size_bytes_max)
-    if not has_ended:
-        raise CorruptRecordError("the lz4 frame of the records ends early")
-    return bytes(records)
+    return _join(_lz4_pieces(frame, memoryview(data), size_bytes_max), size_bytes_max)
+
+
+def _lz4_pieces(frame: ModuleType, data: memoryview, size_bytes_max: int) -> Iterator[bytes]:
+    context = frame.create_decompression_context()
+    # The library allocates all of `max_length`, which would take most of the time for a small batch.
+    piece_bytes = min(max(len(data) * 8, _FIRST_GUESS_MIN), _PIECE_BYTES, size_bytes_max + 1)
+    has_ended = False
+    while not has_ended:
+        try:
+            piece, read_bytes, has_ended = frame.decompress_chunk(context, data, max_length=piece_bytes)
+        except (RuntimeError, ValueError) as error:
+            raise CorruptRecordError(f"the records are not lz4: {error}") from error
+        if not piece and not has_ended:
+            raise CorruptRecordError("the lz4 frame of the records ends early")
+        yield piece
+        data = data[read_bytes:]
 
 
 def _first_lz4_frame(data: bytes) -> bytes:
@@ -224,8 +249,19 @@ def _decompress_with_cramjam(
             if "whole buffer" not in str(error):
                 raise CorruptRecordError(f"the records are not {codec_name}: {error}") from error
         else:
+            if isinstance(buffer, mmap.mmap):
+                return _join(_drain(buffer, written), size_bytes_max)
             return bytes(memoryview(buffer)[:written])
     raise _too_much(size_bytes_max)
+
+
+def _drain(buffer: mmap.mmap, size_bytes: int) -> Iterator[bytes]:
+    """Yields the first bytes of a buffer in pieces, and frees the pages of each."""
+    for start in range(0, size_bytes, _PIECE_BYTES):
+        end = min(start + _PIECE_BYTES, size_bytes)
+        yield buffer[start:end]
+        if sys.platform == "linux":
+            buffer.madvise(mmap.MADV_DONTNEED, start, end - start)
 
 
 def _output_buffers(compressed_bytes: int, size_bytes_max: int) -> Iterator[bytearray | mmap.mmap]:

@@ -21,6 +21,7 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from ....cluster.memory_scale import MEMORY_SCALE
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError
 from ....proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
@@ -95,6 +96,18 @@ def _corrected(
     return PreparedBatch(records, header, config)
 
 
+_SHARED_CODEC_LOCK: Final = asyncio.Lock()
+
+
+def codec_lock() -> asyncio.Lock:
+    """Returns a lock with which a part of the broker expands one batch at a time.
+
+    The largest batch does not shrink with a memory limit, so all parts then get the same lock. Its holder must
+    therefore not wait for another part, such as for an append.
+    """
+    return _SHARED_CODEC_LOCK if MEMORY_SCALE.is_reduced else asyncio.Lock()
+
+
 class BatchPreparation:
     """Prepares batches in the background.
 
@@ -103,7 +116,7 @@ class BatchPreparation:
     """
 
     def __init__(self) -> None:
-        self._one_at_a_time = asyncio.Lock()
+        self._one_at_a_time = codec_lock()
 
     async def prepare(
         self, unprepared: UnpreparedBatch, is_wanted: Callable[[], bool] = lambda: True

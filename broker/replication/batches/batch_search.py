@@ -15,7 +15,7 @@ from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.compression import records_of
 from ...log.errors import LargeBatchError
 from ...log.segments.batch_time import TimedOffset, search, search_header
-from .batch_preparation import in_thread
+from .batch_preparation import codec_lock, in_thread
 from .prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 
 _Key = tuple[int, int, int, int]
@@ -80,11 +80,12 @@ class BatchSearch:
         timestamp_ms = unsearched.timestamp_ms
         offset_min = unsearched.offset_min
         timed_offset = None
-        records = await in_thread(lambda: records_of(unsearched.batch, header))
-        for timed_offset in search(header, records, timestamp_ms, offset_min):
-            if timed_offset is not None:
-                break
-            await asyncio.sleep(0)
+        async with codec_lock():
+            records = await in_thread(lambda: records_of(unsearched.batch, header))
+            for timed_offset in search(header, records, timestamp_ms, offset_min):
+                if timed_offset is not None:
+                    break
+                await asyncio.sleep(0)
         self._known[_key(header, timestamp_ms, offset_min)] = timed_offset
 
 

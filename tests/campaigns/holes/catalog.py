@@ -60,7 +60,10 @@ OF_APACHE_KAFKA: Final = (
         "bytearray(size)",
     ),
     Hole(
-        "CVE-2023-34455", "proto/records/compression.py", "member.decompress(data, left + 1)", "member.decompress(data)"
+        "CVE-2023-34455",
+        "proto/records/compression.py",
+        "member.decompress(data, piece_bytes)",
+        "member.decompress(data)",
     ),
     Hole("CVE-2023-25194", "cluster/settings/jaas_keys.py", "module.name not in _MODULES", "False"),
     Hole("CVE-2025-27817", _SASL_CONFIG, r'r"https?://[^\s/@]+(/\S*)?"', '".*"'),

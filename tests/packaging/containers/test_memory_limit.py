@@ -14,7 +14,7 @@ from typing import Final
 import confluent_kafka
 import docker
 import pytest
-from klamm.client import Consumer, Producer
+from klamm.client import Admin, Consumer, Producer
 
 CLIENTS: Final = 32
 PARTITIONS: Final = 24
@@ -85,6 +85,26 @@ def test_consumers_of_the_sdk_catch_up_with_a_large_record_among_the_others() ->
 
     with ThreadPoolExecutor(CLIENTS) as pool:
         assert list(pool.map(catch_up, range(CLIENTS))) == [len(values)] * CLIENTS
+
+
+def test_delayed_and_other_batches_that_expand_to_60_mb_arrive() -> None:
+    value = bytes(60_000_000)
+    codecs = ("gzip", "snappy", "lz4", "zstd")
+    with Admin(bootstrap_servers=GRPC) as admin:
+        admin.ensure_queue("orders")
+
+    def send(codec: str) -> None:
+        with Producer(
+            bootstrap_servers=GRPC, compression_type=codec, max_request_size=64 << 20, buffer_memory=256 << 20
+        ) as producer:
+            for delay in (1, None):
+                producer.send("orders", value, delay=delay).get()
+
+    with ThreadPoolExecutor(len(codecs)) as pool:
+        list(pool.map(send, codecs))
+    count = 2 * len(codecs)
+    with Consumer("orders", bootstrap_servers=GRPC, auto_offset_reset="earliest", consumer_timeout_ms=60_000) as reader:
+        assert sum(record.value == value for record in islice(reader, count)) == count
 
 
 def fetch_request(partitions: set[int]) -> bytes:

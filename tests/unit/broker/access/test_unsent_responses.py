@@ -84,6 +84,14 @@ def test_grpc_consumers_are_served_in_order_even_if_one_gives_up() -> None:
     run_as_a_broker_does(main())
 
 
+@pytest.mark.parametrize("size_bytes", [MIB, 32 * MIB])
+def test_grpc_requests_of_many_users_take_little_more_than_the_largest_one(size_bytes: int) -> None:
+    memory = GrpcMemory(Mock())
+    for number in range(100):
+        memory.take_request(memory.of(f"ipv4:10.0.0.{number}:1"), size_bytes)
+    assert 32 * MIB <= memory.requests.total <= 33 * MIB + size_bytes
+
+
 def test_a_kafka_fetch_gets_no_records_until_memory_is_free(tmp_path: Path) -> None:
     async def main() -> None:
         async with one_broker(tmp_path) as (broker, served), served.client() as client:

@@ -49,6 +49,18 @@ def test_a_bomb_takes_no_more_memory_than_is_allowed(codec: int) -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.job("slow")
+def test_large_records_are_not_held_twice(codec: int) -> None:
+    records = b"".join(bytes([number]) * 130_001 for number in range(256))
+    data = compress(records, codec)
+    tracemalloc.start()
+    try:
+        assert decompress(data, codec, len(records)) == records
+        assert tracemalloc.get_traced_memory()[1] < 1.5 * len(records)
+    finally:
+        tracemalloc.stop()
+
+
 def test_bytes_that_are_not_of_the_codec_are_refused(codec: int) -> None:
     data = compress(TEXT, codec)
     for cut in (1, 3, 20, len(data) // 2, len(data) - 1):
