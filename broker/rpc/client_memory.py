@@ -39,6 +39,8 @@ FETCH_PARTITIONS_MAX: Final = 200_000
 _FETCH_PARTITION_BYTES: Final = 1600
 _CALL_BYTES: Final = 30 * 1024
 _LOOK_SECONDS: Final = 0.05
+_ARRIVAL_SECONDS: Final = 0.005
+"""The pause between two waiting producers, in which the request of the first can arrive and be counted."""
 
 
 class GrpcMemory:
@@ -57,6 +59,7 @@ class GrpcMemory:
         self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
         self.decompressing: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # by user
         self.long_requests: Final = LongRequests(self.calls)
+        self._waiting_producers = asyncio.Lock()
 
     @property
     def counted_bytes(self) -> int:
@@ -75,6 +78,21 @@ class GrpcMemory:
             self.requests.report("refused", connection.user)
             return False
         return self.requests.take(connection, connection.user, size_bytes)
+
+    async def wait_for_backlog(self, user: str) -> None:
+        """Returns when a produce stream may be read. A refusal would only make its client send the request again."""
+        if self._has_backlog():
+            self.requests.report("paused", user)
+            async with self._waiting_producers:
+                await asyncio.sleep(_ARRIVAL_SECONDS)
+                while self._has_backlog():  # noqa: ASYNC110 - only the first in line looks
+                    await asyncio.sleep(_ARRIVAL_SECONDS)
+
+    def _has_backlog(self) -> bool:
+        """Returns True if requests pile up behind unchecked batches. Other requests may keep their memory for long."""
+        if not MEMORY_SCALE.is_reduced or not self.unprepared.total:
+            return False
+        return self.requests.total > MEMORY_SCALE.of(REQUEST_BYTES_MAX) // 4
 
     def of(self, peer: str) -> GrpcConnection:
         """Returns the connection that gRPC calls `peer`."""

@@ -120,7 +120,12 @@ class _Call:
             await abort_with(context, error)
 
     async def _requests(self, context: Context) -> AsyncGenerator[Any]:
-        while (request := await read_next(context)) is not grpc.aio.EOF:
+        while True:
+            if not self._method.keeps_requests:
+                await self._memory.wait_for_backlog(self._connection.user)
+            request = await read_next(context)
+            if request is grpc.aio.EOF:
+                return
             yield request
             del request  # an idle stream must not keep its last one
             if self._request_bytes and not self._method.keeps_requests:

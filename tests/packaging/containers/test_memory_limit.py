@@ -103,7 +103,9 @@ def test_delayed_and_other_batches_that_expand_to_60_mb_arrive() -> None:
     with ThreadPoolExecutor(len(codecs)) as pool:
         list(pool.map(send, codecs))
     count = 2 * len(codecs)
-    with Consumer("orders", bootstrap_servers=GRPC, auto_offset_reset="earliest", consumer_timeout_ms=60_000) as reader:
+    with Consumer(
+        "orders", bootstrap_servers=GRPC, auto_offset_reset="earliest", consumer_timeout_ms=120_000
+    ) as reader:
         assert sum(record.value == value for record in islice(reader, count)) == count
 
 

@@ -92,6 +92,19 @@ def test_grpc_requests_of_many_users_take_little_more_than_the_largest_one(size_
     assert 32 * MIB <= memory.requests.total <= 33 * MIB + size_bytes
 
 
+def test_a_produce_stream_waits_while_requests_pile_up_behind_unchecked_batches() -> None:
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        assert memory.take_request(memory.of("ipv4:10.0.0.1:1"), 8 * MIB)
+        memory.unprepared.set("batch", "ann", MIB)
+        waiting = asyncio.create_task(memory.wait_for_backlog("ann"))
+        assert not (await asyncio.wait([waiting], timeout=0.02))[0]
+        memory.unprepared.release("batch")
+        await soon(waiting.done)
+
+    run_as_a_broker_does(main())
+
+
 def test_a_kafka_fetch_gets_no_records_until_memory_is_free(tmp_path: Path) -> None:
     async def main() -> None:
         async with one_broker(tmp_path) as (broker, served), served.client() as client:
