@@ -13,6 +13,7 @@ Kafka clients alone.
 from __future__ import annotations
 
 import time
+import uuid
 from http.client import HTTPException
 from typing import Any, Final
 from urllib.error import HTTPError
@@ -32,7 +33,14 @@ HTTP_PORT: Final = 9404
 REGISTRY_PORT: Final = 8081
 REGISTRY_HTTP_PORT: Final = 9405
 
-_ADDRESSES: Final = "/dev/shm/addresses"  # writable in every container
+_FIND_FILE: Final = """
+folder=/var/tmp
+[ -w $folder ] || folder=/var/lib/kafka/data
+file=$folder/.addresses-$KLAMM_CONTAINER_ID
+"""
+"""Names the file with the node's addresses, which must outlast a restart. A read-only container keeps it on its volume.
+The id prevents a later container with that volume from reading it.
+"""
 _POLL_SECONDS: Final = 0.1
 _RESPONSE_SECONDS: Final = 5
 
@@ -48,8 +56,8 @@ class KlammContainer(DockerContainer):
         super().__init__(image, **options)
         self.with_exposed_ports(KAFKA_PORT, GRPC_PORT, HTTP_PORT)
         # The node can only start when it knows which ports Docker has chosen for it. Both are written into a file then.
-        waits = f"while [ ! -s {_ADDRESSES} ]; do sleep 0.05; done; . {_ADDRESSES}; exec /etc/kafka/docker/run"
-        self.with_command(["sh", "-c", waits])
+        waits = "while [ ! -s $file ]; do sleep 0.05; done; . $file; exec /etc/kafka/docker/run"
+        self.with_command(["sh", "-c", _FIND_FILE + waits])
         self._health_ports = [HTTP_PORT]
         if registry:
             self.with_registry()
@@ -99,6 +107,7 @@ class KlammContainer(DockerContainer):
         :raises RuntimeError: the node ended; the message has its log
         :raises TimeoutError: it takes too long
         """
+        self.with_env("KLAMM_CONTAINER_ID", uuid.uuid4().hex)
         super().start()
         try:
             self._advertise_addresses()
@@ -117,7 +126,7 @@ class KlammContainer(DockerContainer):
         listeners = ",".join(advertised)
         addresses = ",".join(advertised.values())
         text = f"export KAFKA_LISTENERS={listeners} KAFKA_ADVERTISED_LISTENERS={addresses}"
-        write = f'echo "$TEXT" > {_ADDRESSES}.new && mv {_ADDRESSES}.new {_ADDRESSES}'
+        write = _FIND_FILE + 'echo "$TEXT" > $file.new && mv $file.new $file'
         done = self.get_wrapped_container().exec_run(["sh", "-c", write], environment={"TEXT": text})
         if done.exit_code != 0:
             raise RuntimeError(f"cannot start the node: {done.output.decode(errors='replace')}")

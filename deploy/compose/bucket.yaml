@@ -1,7 +1,7 @@
 # One node with a bucket in an S3 server, SeaweedFS: docker compose -f deploy/compose/bucket.yaml up
 #
 #   programs on this machine       localhost:9092, and localhost:9192 for Klamm's own clients
-#   programs in other containers   klamm:29092
+#   programs in other containers   klamm:29092, and klamm:9192 for Klamm's own clients
 #
 # Only the node can reach the S3 server, over TLS and with keys that are drawn at the first start. For a bucket elsewhere,
 # keep the service `klamm`, change its variables, and mount your own file of keys.
