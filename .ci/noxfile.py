@@ -255,6 +255,13 @@ def processors(job: Job) -> None:
 
 
 @job_in("builds")
+def containers(job: Job) -> None:
+    """The image, the compose files and testcontainers, on a real Docker engine."""
+    job.install(*JAVA)
+    job.python("tests/packaging/containers/run.py")
+
+
+@job_in("builds")
 def readme(job: Job) -> None:
     """The commands of the README and the install page, in new environments."""
     job.tests(workers=2)

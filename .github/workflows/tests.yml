@@ -76,7 +76,8 @@ jobs:
       - name: Run the job
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 .ci/run "$JOB"
+          sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 \
+            KLAMM_TEST_ENGINE=unix:///var/run/docker.sock .ci/run "$JOB"
 
   first-commands:
     runs-on: ubuntu-24.04

@@ -30,7 +30,7 @@ JOB_OF_FOLDER: Final = {
     "docs/readme": "readme",
     "harness": "slow",
     "packaging": "slow",
-    "packaging/containers": "operations",
+    "packaging/containers": "containers",
     "simulator": "simulator",
     "benchmarks": "tools",
     "campaigns": "tools",

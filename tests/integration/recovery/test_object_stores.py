@@ -10,14 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import yaml
 from harness.free_ports import free_range
-from harness.repository import ROOT
-from harness.s3_servers import SERVERS, S3Server, SeaweedFs, running, store_with
+from harness.s3_servers import SERVERS, S3Server, running, store_with
 from harness.waiting import WAIT_MS, wait_for
 from klamm.broker.bucket.store import BucketError, MissingObjectError, Store
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
-from klamm.deploy.image.environment import node_settings
 from klamm.deploy.local import LocalCluster
 from klamm.proto.identifiers import TopicPartition
 
@@ -126,43 +123,6 @@ def test_a_broker_serves_the_history_from_a_server(server: S3Server, monkeypatch
         assert server.url("broker") in described
         for key in server.environment.values():
             assert key not in described and not any(key.encode() in each for each in files)
-
-
-def test_the_scripts_of_the_container_examples_start_a_server_that_needs_the_keys(tmp_path: Path) -> None:
-    """They run without containers, so their paths, ports and host name are replaced."""
-    services = yaml.safe_load((ROOT / "deploy/compose/bucket.yaml").read_text())["services"]
-    *_, pods = yaml.safe_load_all((ROOT / "deploy/helm/bucket-example/s3.yaml").read_text())
-    assert pods["spec"]["template"]["spec"]["containers"][0]["command"] == services["s3"]["entrypoint"]
-
-    def here(text: str) -> str:
-        places = {"/etc/bucket": "/secrets/keys", "/etc/s3": "/secrets/1", "=/data": "=/secrets/objects"}
-        places |= {"/secrets": str(tmp_path), "1@s3": f"--owner {os.getuid()} 1@127.0.0.1", "-R 1000": f"{os.getuid()}"}
-        for old, new in (places | {"0.0.0.0": "127.0.0.1", "python ": f"{sys.executable} "}).items():
-            text = text.replace(old, new)
-        return text
-
-    for volume in services["secrets"]["volumes"]:
-        (tmp_path / Path(volume).name).mkdir()
-    subprocess.run([*map(here, services["secrets"]["command"])], check=True)
-    lines = node_settings(services["klamm"]["environment"]).text.splitlines()
-    settings = dict(here(line).split("=", 1) for line in lines if line.startswith("remote."))
-
-    class Example(SeaweedFs):
-        environment: dict[str, str] = {}  # noqa: RUF012 - its keys must come from the script
-
-        def settings(self, prefix: str = "") -> dict[str, str]:
-            return settings | {"remote.log.storage.endpoint": f"https://127.0.0.1:{self.port}"}
-
-        def _command(self) -> list[str]:
-            weed, *options = super()._command()
-            script = here(services["s3"]["entrypoint"][2]).replace("exec weed", f"exec {weed}")
-            return ["/bin/sh", "-ec", " ".join([script.strip(), *(each for each in options if ".port" in each)])]
-
-    with running(Example, tmp_path / "server") as server:
-        (keys := tmp_path / "no-keys").write_text("AWS_SKIP_SIGNATURE=true")
-        anonymous = store_with(server.settings() | {"remote.log.storage.credentials.location": str(keys)})
-        with pytest.raises(BucketError, match="403"):
-            asyncio.run(anonymous.get("ready"))
 
 
 def test_each_worker_of_a_combined_node_uploads_its_partitions(tmp_path: Path) -> None:

@@ -6,17 +6,22 @@ import re
 import shutil
 import subprocess
 import time
+import uuid
 from collections.abc import Iterator
 from http.cookiejar import CookieJar
+from pathlib import Path
 from urllib.request import HTTPCookieProcessor, build_opener
 
 import docker
 import grpc
 import pytest
+import yaml
 from containers.kafka_records import VALUES, consume, produce
 from containers.registry import check_registry
+from containers.run import GIVEN_ENGINE
 from harness.repository import ROOT
-from harness.samples import sample
+from harness.s3_servers import NoS3ServersError, programs
+from harness.samples import run_shell, sample
 from harness.waiting import wait_for
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.controller_pb2_grpc import ControllerStub
@@ -24,29 +29,27 @@ from klamm.proto.replication_pb2 import ReplicaFetchRequest
 from klamm.proto.replication_pb2_grpc import ReplicationStub
 from klamm.transport.tls.authority import CertificateAuthority
 
-COMPOSE = ["docker", "compose"] if shutil.which("docker-compose") is None else ["docker-compose"]
-PROJECT = "klamm"
+PROJECT = f"klamm-test-{uuid.uuid4().hex[:8]}"
 
 
 class Project:
-    """The services of one of the files."""
+    """The services of the file that COMPOSE_FILE names."""
 
-    def __init__(self, file: str) -> None:
-        self._file = f"deploy/compose/{file}"
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        (folder / "deploy").symlink_to(ROOT / "deploy")
 
-    def follow(self, commands: str) -> str:
-        """Runs commands of the page; returns their output."""
-        opening = f"docker compose -f {self._file} "
-        lines = commands.replace("\\\n", "").splitlines()
-        assert all(line.startswith(opening) for line in lines), commands
-        return "".join(self.run(line.removeprefix(opening)) for line in lines)
+    def follow(self, commands: str, *, code: int = 0) -> str:
+        """Runs shell commands, such as those of the page; returns their output."""
+        return run_shell(commands, self._folder, exit_code=code)
 
     def run(self, arguments: str, *, code: int = 0) -> str:
         """Runs docker compose; returns its output."""
-        command = [*COMPOSE, "-f", self._file, *arguments.replace("exec ", "exec -T ", 1).split()]
-        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stdout + done.stderr
+        return self.follow(f"docker compose {arguments}", code=code)
+
+    def lose_volume(self, node: int) -> None:
+        self.run(f"rm --stop --force klamm-{node}")
+        self.follow(f"docker volume rm {PROJECT}_data-{node}")
 
     def console(self, page: str) -> str:
         """A page of the console, as a browser gets it that opens the address in the log."""
@@ -57,28 +60,65 @@ class Project:
 
 
 @pytest.fixture
-def project(request: pytest.FixtureRequest, image: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
-    if subprocess.run([*COMPOSE, "version"], capture_output=True, check=False).returncode:
-        pytest.skip("there is no docker compose (apt install docker-compose)")
+def project(
+    request: pytest.FixtureRequest, image: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Iterator[Project]:
     monkeypatch.setenv("KLAMM_IMAGE", image)
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", PROJECT)
-    started = Project(request.param)
+    monkeypatch.setenv("COMPOSE_FILE", f"deploy/compose/{request.param}")
+    services = Project(tmp_path)
+    yield services
+    subprocess.run(["docker", "compose", "logs"], cwd=tmp_path, check=False)  # pytest shows them after a failure
+    services.run("down --volumes --remove-orphans --timeout 1")
+
+
+@pytest.fixture
+def s3_image(image: str, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Builds an image with SeaweedFS for the private engine, which cannot pull one."""
+    if GIVEN_ENGINE:
+        return
+    context = tmp_path_factory.mktemp("s3-image")
     try:
-        started.run("up --detach")
-        yield started
-    finally:
-        started.run("down --volumes --timeout 1")
+        shutil.copy(programs() / "weed", context)
+    except NoS3ServersError as error:
+        pytest.skip(str(error))
+    (context / "Dockerfile").write_text("FROM python:3.13-slim\nCOPY weed /usr/bin/\n")
+    tag = yaml.safe_load((ROOT / "deploy/compose/bucket.yaml").read_text())["services"]["s3"]["image"]
+    run_shell(f"docker build --tag {tag} .", context)
 
 
 @pytest.mark.parametrize("project", ["one-node.yaml"], indirect=True)
-def test_one_node_comes_with_the_console_and_a_registry(project: Project) -> None:
+def test_one_node_has_a_registry_and_a_console_that_outlasts_its_restart(project: Project) -> None:
+    project.run("up --detach")
     check_registry("http://localhost:8081")
     produce("localhost:9092", "orders")
     assert "orders" in project.console("topics")
+    assert "orders-value" in project.console("schemas")
+
+    project.follow("docker restart $(docker compose ps --quiet klamm)")
+    project.run("exec klamm klamm status --wait")
+    produce("localhost:9092", "invoices")
+    wait_for(lambda: "invoices" in project.console("topics"))
+
+
+@pytest.mark.usefixtures("s3_image")
+@pytest.mark.parametrize("project", ["bucket.yaml"], indirect=True)
+def test_a_node_writes_to_a_bucket_that_needs_the_keys(project: Project) -> None:
+    def list_objects(options: str) -> str:
+        curl = f"curl --silent --cacert /etc/bucket/ca.pem {options} https://s3:8333/klamm"
+        return project.run(f"exec klamm sh -c '. /etc/bucket/keys; {curl} || true'")
+
+    project.follow(sample("compose-bucket"))
+    produce("localhost:9092", "orders")
+    signed = "--aws-sigv4 aws:amz:us-east-1:s3 --user $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY"
+    wait_for(lambda: "/rounds/" in list_objects(signed))
+    assert "AccessDenied" in list_objects("")
 
 
 @pytest.mark.parametrize("project", ["three-nodes.yaml"], indirect=True)
-def test_three_nodes_survive_the_loss_of_a_volume(project: Project, docker_client: docker.DockerClient) -> None:
+def test_three_nodes_survive_a_new_address_and_a_lost_volume(
+    project: Project, docker_client: docker.DockerClient
+) -> None:
     status = project.follow(sample("compose-three-nodes"))
     assert "localhost:9092" in status, "the address that the page tells most readers, not the inner one"
     produce("localhost:9092", "orders")
@@ -87,8 +127,10 @@ def test_three_nodes_survive_the_loss_of_a_volume(project: Project, docker_clien
     check_registry("http://localhost:8081")
     check_that_nobody_speaks_as_broker_2(project, docker_client)
 
-    project.run("rm --stop --force klamm-2")
-    docker_client.volumes.get(f"{PROJECT}_data-2").remove()
+    change_address(project, "klamm-3")
+    project.run("exec klamm-1 klamm status --wait")
+
+    project.lose_volume(2)
     project.run("up --detach")
     wait_for(lambda: "/var/lib/kafka/data/metadata is empty" in project.run("logs klamm-2"))
     assert "controller-2 is unreachable" in project.run("exec klamm-1 klamm status", code=1)
@@ -98,9 +140,41 @@ def test_three_nodes_survive_the_loss_of_a_volume(project: Project, docker_clien
     assert consume("localhost:9093", "orders") == VALUES
 
 
+@pytest.mark.parametrize("project", ["three-nodes.yaml"], indirect=True)
+def test_three_nodes_recover_from_the_loss_of_two_controllers(project: Project) -> None:
+    project.run("up --detach klamm-1 klamm-2 klamm-3")
+    project.run("exec klamm-1 klamm status --wait")
+    produce("localhost:9092", "orders")
+    project.run("kill")
+    project.lose_volume(1)
+    project.run("run --rm --no-deps klamm-2 rm -r /var/lib/kafka/data/metadata")
+
+    project.follow(sample("compose-recover"))
+    for node in (1, 2):
+        project.run(f"run --rm --no-deps -T klamm-{node} python -m klamm.deploy.image join --set-aside")
+    project.run("up --detach klamm-1 klamm-2 klamm-3")
+    wait_for(lambda: project.run("exec klamm-3 klamm status || true").count("not in the quorum") == 2)
+    for node in (1, 2):
+        project.run(f"exec klamm-3 klamm controller add {node}")
+    project.run("exec klamm-3 klamm status --wait")
+    assert consume("localhost:9092", "orders") == VALUES
+
+
+def change_address(project: Project, service: str) -> None:
+    """Gives a running container another IP address."""
+    network = f"{PROJECT}_default"
+    container = project.run(f"ps --quiet {service}").strip()
+    show_address = "docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' " + container
+    old_address = project.follow(show_address)
+    project.follow(f"docker network disconnect {network} {container}")
+    project.run("run --detach --no-deps console sleep infinity")  # this takes the address that has become free
+    project.follow(f"docker network connect --alias {service} {network} {container}")
+    assert project.follow(show_address) != old_address
+
+
 def check_that_nobody_speaks_as_broker_2(project: Project, docker_client: docker.DockerClient) -> None:
     """A follower and a heartbeat in its name reach node 1 only with its own key, which no other node has."""
-    (first,) = docker_client.containers.list(filters={"label": "com.docker.compose.service=klamm-1"})
+    first = docker_client.containers.get(project.run("ps --quiet klamm-1").strip())
     (network,) = first.attrs["NetworkSettings"]["Networks"].values()
     host = network["IPAddress"]
     trusted = project.run("exec klamm-1 cat /etc/kafka/node/ca.pem").encode()

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 from containers.kafka_records import VALUES, consume, produce
 from containers.registry import check_registry
+from harness.free_ports import free_range
 from harness.samples import run_python, sample
+from harness.waiting import wait_for
 from klamm.client import Admin, Producer
 from klamm.testing.container import KlammContainer
 from testcontainers.community.kafka import KafkaContainer
@@ -20,10 +22,8 @@ PROGRAM = Path(__file__).parent / "java" / "Containers.java"
 
 @pytest.mark.skipif(not JARS.exists(), reason="needs Java and Maven")
 def test_the_kafka_containers_for_java_work_with_the_image(image: str) -> None:
-    # Otherwise it starts other images: to check the daemon, and if these tests run in a container, to find the host.
-    environment = os.environ | {"TESTCONTAINERS_CHECKS_DISABLE": "true", "TESTCONTAINERS_HOST_OVERRIDE": "localhost"}
     command = ["java", "-cp", f"{JARS}/*", str(PROGRAM), image]
-    done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.stdout.splitlines() == ["as apache/kafka", "as confluentinc/cp-kafka"], done.stderr
 
 
@@ -59,3 +59,13 @@ def test_klamm_container_can_have_a_registry(image: str) -> None:
     with KlammContainer(image, registry=True) as klamm:
         check_registry(klamm.get_registry_url())
         assert b"orders-value" in klamm.exec("klamm schemas list").output, "the command finds the registry"
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_klamm_container_with_fixed_ports_returns_after_a_restart(image: str, read_only: bool) -> None:
+    with KlammContainer(image, read_only=read_only).with_bind_ports(9092, free_range(1)) as klamm:
+        produce(klamm.kafka_bootstrap_servers, "orders")
+        container = klamm.get_wrapped_container()
+        container.restart()
+        wait_for(lambda: container.logs().count(b"Kafka Server started") == 2)
+        assert consume(klamm.kafka_bootstrap_servers, "orders") == VALUES

@@ -9,7 +9,7 @@
     <dependency>
       <groupId>org.testcontainers</groupId>
       <artifactId>kafka</artifactId>
-      <version>1.21.3</version>
+      <version>1.21.4</version>
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>

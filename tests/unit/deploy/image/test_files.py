@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 import yaml
 from harness.manifests import DEPLOY
-from harness.samples import sample
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
@@ -80,8 +79,18 @@ def test_only_the_node_reaches_the_bucket_and_neither_gets_the_others_secrets() 
         ["objects", "keys", "s3-certificate"],
         ["data", "keys"],
     ]
-    commands = [line.partition("deploy/compose/bucket.yaml ")[2] for line in sample("compose-bucket").splitlines()]
-    assert commands == ["up --detach", "exec klamm klamm status --wait"]
+
+
+def test_both_examples_start_the_s3_server_with_the_same_script() -> None:
+    service = yaml.safe_load((DEPLOY / "compose/bucket.yaml").read_text())["services"]["s3"]
+    *_, pods = yaml.safe_load_all((DEPLOY / "helm/bucket-example/s3.yaml").read_text())
+    assert pods["spec"]["template"]["spec"]["containers"][0]["command"] == service["entrypoint"]
+
+
+def test_a_change_of_the_source_installs_no_dependency_again() -> None:
+    before_source, after_source = (DEPLOY / "image/Dockerfile").read_text().split("\nCOPY . .\n")
+    assert "requirements.txt" in before_source
+    assert "requirements.txt" not in after_source
 
 
 def test_the_scripts_of_the_image_need_no_bash() -> None:
