@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 import threading
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Final
 
 from harness.waiting import WAIT_S
-from klamm.client import Consumer, ConsumerRecord, Producer, TopicPartition
+from klamm.client import Admin, Consumer, ConsumerRecord, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 
 ORDERS: Final = "orders"
@@ -63,3 +64,15 @@ def committed_records(cluster: LocalCluster, topic: str) -> list[ConsumerRecord[
 
 def orders_in(cluster: LocalCluster) -> set[str]:
     return {record.value.decode() for record in committed_records(cluster, ORDERS)}
+
+
+def orders_after_offsets_of(cluster: LocalCluster, group: str) -> Counter[str]:
+    """Counts the orders that a group has yet to read, in all its topics. These include a repartition topic."""
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        commits = admin.list_consumer_group_offsets(group)
+    orders: Counter[str] = Counter()
+    for topic in {partition.topic for partition in commits}:
+        for record in committed_records(cluster, topic):
+            if record.offset >= commits[TopicPartition(topic, record.partition)].offset:
+                orders[record.value.decode()] += 1
+    return orders

@@ -19,23 +19,21 @@ from contract.frameworks.installation import Frameworks
 from contract.kafka_tools import compiled
 from contract.processors import recoveries
 from contract.processors.engines import Collected, Collector, SparkQuery, running
-from contract.processors.orders import ORDERS, PARTITIONS, orders_in, send, steady_orders
+from contract.processors.orders import ORDERS, PARTITIONS, orders_after_offsets_of, orders_in, send, steady_orders
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [pytest.mark.rules("51"), pytest.mark.timeout(1200)]  # the first test installs the processors
 
 PROGRAMS: Final = Path(__file__).with_name("programs")
-REPEATS_MAX: Final = {"quixstreams": 1, "kafka-streams": 2}
-"""An order can be read again from each topic on its way, and the program for Kafka Streams has a repartition topic."""
-for_each_collector = pytest.mark.parametrize("collector", list(REPEATS_MAX))
+for_each_collector = pytest.mark.parametrize("collector", ["quixstreams", "kafka-streams"])
 
 
 @dataclass(frozen=True)
 class Outcome:
     sent: set[str]
     present: set[str]  # the restored and the new orders
-    may_repeat: set[str]  # their results may have been saved without the offsets that were committed with them
+    surplus_max: dict[str, Counter[str]]  # for each collector, the effects that the page allows beyond `present`
     spark_ahead: Counter[str]
     spark_behind: Counter[str]
     collected: dict[str, Collected]
@@ -59,8 +57,7 @@ def test_results_and_state_miss_no_order(outcome: Outcome, collector: str) -> No
 def test_results_and_state_have_no_more_than_the_promised_repeats(outcome: Outcome, collector: str) -> None:
     for counts in outcome.collected[collector]:
         surplus = counts - Counter(outcome.present)
-        assert not surplus.keys() - outcome.may_repeat
-        assert max(surplus.values(), default=0) <= REPEATS_MAX[collector]
+        assert surplus <= outcome.surplus_max[collector]
 
 
 @pytest.fixture(scope="module")
@@ -124,6 +121,13 @@ def outcome(
 
         restored = orders_in(cluster)
         assert kept < restored <= kept | recent
+        surplus_max: dict[str, Counter[str]] = {}
+        for name in commands:
+            read_again = orders_after_offsets_of(cluster, name)
+            assert read_again.keys() <= recent, "the offsets are older than the last commit before the backup"
+            # Only the bucket saves all topics and offsets as they were at one moment.
+            surplus_max[name] = Counter() if is_bucket else read_again + Counter(recent - restored)
+
         # There are more new orders than lost ones, so that an old position would be in range again.
         new = send(cluster, "new", range(len((recent | lost) - restored) + 30))
         with all_running(collectors, cluster):
@@ -133,7 +137,7 @@ def outcome(
         return Outcome(
             sent=kept | recent | lost | new,
             present=restored | new,
-            may_repeat=set() if is_bucket else recent,
+            surplus_max=surplus_max,
             spark_ahead=ahead.rows(),
             spark_behind=behind.rows(),
             collected={collector.name: collector.collected() for collector in collectors},
