@@ -846,9 +846,12 @@ class MetadataResponse(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     METADATA_END_OFFSET_FIELD_NUMBER: _builtins.int
     ONLY_NODE_FIELD_NUMBER: _builtins.int
+    HAS_RESTORES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
     metadata_end_offset: _builtins.int
+    has_restores: _builtins.bool
+    """some topic of the cluster was restored, so younger topics and groups may have been lost"""
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerDescription]:
         """unfenced ones"""
@@ -870,10 +873,11 @@ class MetadataResponse(_message.Message):
         topics: _abc.Iterable[Global___TopicDescription] | None = ...,
         metadata_end_offset: _builtins.int = ...,
         only_node: _abc.Iterable[Global___BrokerDescription] | None = ...,
+        has_restores: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "metadata_end_offset", b"metadata_end_offset", "only_node", b"only_node", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "has_restores", b"has_restores", "metadata_end_offset", b"metadata_end_offset", "only_node", b"only_node", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -20,10 +20,14 @@ class EpochFloor:
 
     def current(self) -> int:
         """Returns the number that each new epoch must exceed. It is 0 in a cluster without restores."""
+        # A wrong value in that setting must not use up everybody's epochs.
+        return id_floor(min(self.newest_restore_ms(), self._clock.wall_ms()))
+
+    def newest_restore_ms(self) -> int:
+        """Returns the time of the newest restore of any topic, or 0 if there was none."""
         configs = self._image().configs
         if configs is not self._configs:
             self._configs = configs
             times_ms = (last_restore_ms(settings.get(RESTORES, "")) for settings in configs.values())
             self._restored_ms = max(times_ms, default=0)
-        # A wrong value in that setting must not use up everybody's epochs.
-        return id_floor(min(self._restored_ms, self._clock.wall_ms()))
+        return self._restored_ms

@@ -544,6 +544,13 @@ class BrokerService(
     # --- metadata --------------------------------------------------------------------------------------------
 
     async def GetMetadata(self, request: broker_pb2.MetadataRequest, context: Context) -> broker_pb2.MetadataResponse:
+        response = await self._visible_metadata(request, context)
+        response.has_restores = self._parts.groups.epoch_floor.newest_restore_ms() > 0
+        return response
+
+    async def _visible_metadata(
+        self, request: broker_pb2.MetadataRequest, context: Context
+    ) -> broker_pb2.MetadataResponse:
         client = self._parts.seen_by(context)
         if request.all_topics:
             image = self._image()

@@ -132,20 +132,22 @@ class StartOffsets:
         return None if topic is None else Origin(cache.cluster_id or "", topic)
 
     def _warn_of_restore(self, partition: TopicPartition, origin: Origin | None) -> None:
-        """Warns a group that starts at the end of a restored topic, once for each topic.
+        """Warns a group that starts at the end of a topic after a restore, once for each topic.
 
-        A group that the backup lacked looks like a new one, which must neither fail nor get old records.
+        A group that the backup lacked looks like a new one, which must neither fail nor get old records. Its topic has
+        no note if the backup lacked that too.
         """
-        if self._config.group_id is None or origin is None or not origin.topic.restores:
+        if self._config.group_id is None or origin is None or not self._cluster.cache.has_restores:
             return
-        restored_end = origin.topic.restores[-1].end_of(partition.partition)
+        restores = origin.topic.restores
+        restored_end = restores[-1].end_of(partition.partition) if restores else 0
         if self._end_offset(partition) == restored_end or partition.topic in self._warned_topics:
             return
         self._warned_topics.add(partition.topic)
         logger.warning(
             "no_offset_after_restore group=%s topic=%s: the group starts at the end, which is right if it is new. "
             "If it existed before the restore, it misses the records since then: stop it, and move it with "
-            "`klamm groups reset-offsets` to the restored ends, which `klamm topics describe` shows",
+            "`klamm groups reset-offsets` to the restored ends that `klamm topics describe` shows, or to the start",
             self._config.group_id,
             partition.topic,
         )

@@ -52,6 +52,7 @@ class MetadataCache:
         self.cluster_id: str | None = None
         self.is_cluster_replaced = False  # another cluster has responded than at first
         self._first_cluster_id = ""
+        self.has_restores = False  # some topic of the cluster was restored
         self.controller_id: int | None = None
         self.end_offset = -1
         self.brokers: dict[int, BrokerInfo] = {}
@@ -105,6 +106,7 @@ class MetadataCache:
             self.is_cluster_replaced |= response.cluster_id != self._first_cluster_id
         if end_offset >= self.end_offset:
             self.end_offset = end_offset
+            self.has_restores = response.has_restores
             self.controller_id = response.controller_id if response.controller_id != NONE_ID else None
             self.brokers = {broker.broker_id: broker_info(broker) for broker in response.brokers}
         topics = dict(self._topics)

@@ -238,15 +238,14 @@ class Membership:
             )
 
     async def _warn_of_restores(self, subscription: pb.Subscription) -> None:
-        """Warns if the group is about to begin in a restored topic.
+        """Warns if the group is about to begin in a topic after a restore.
 
         To a worker that has just started, a queue that the backup lacked looks like a new one, which must not fail.
         """
-        topics = filter(None, map(self._cluster.cache.topic, subscription.topics))
-        restored_topics = {topic.name for topic in topics if topic.restores} - self._checked_topics
-        if not restored_topics:
+        unchecked_topics = set(filter(self._cluster.cache.topic, subscription.topics)) - self._checked_topics
+        if not self._cluster.cache.has_restores or not unchecked_topics:
             return
-        for name in sorted(restored_topics - await self._topics_with_progress()):
+        for name in sorted(unchecked_topics - await self._topics_with_progress()):
             logger.warning(
                 "no_offset_after_restore group=%s topic=%s: by default the queue starts at the end, which is right if "
                 "it is new. If it existed before the restore, it skips the waiting jobs: stop its workers, and run "
@@ -254,7 +253,7 @@ class Membership:
                 subscription.group,
                 name,
             )
-        self._checked_topics |= restored_topics
+        self._checked_topics |= unchecked_topics
 
     async def _topics_with_progress(self) -> set[str]:
         """Returns the topics in which the group has start offsets."""

@@ -324,6 +324,31 @@ def test_a_restarted_worker_of_a_lost_queue_gets_the_waiting_jobs_or_is_warned(
     assert caplog.text.count("no_offset_after_restore") == (0 if is_set_up else 1)
 
 
+@pytest.mark.parametrize("is_queue", [False, True], ids=["group", "queue"])
+def test_a_restarted_reader_is_warned_if_the_backup_lacks_its_topic_too(
+    run: Run, is_queue: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def start_at_the_end(disaster: Disaster) -> None:
+        await disaster.cluster.create(name="young")
+        await disaster.cluster.write(NEW, "young")
+        if is_queue:
+            async with AsyncShareConsumer("young", group_id="g", **disaster.servers):
+                pass
+        else:
+            async with disaster.consumer("young", group_id="g", auto_offset_reset="latest") as consumer:
+                await consumer.getmany(timeout_ms=10_000)
+
+    async def scenario(disaster: Disaster) -> None:
+        await disaster.back_up()
+        await start_at_the_end(disaster)
+        assert "no_offset_after_restore" not in caplog.text
+        await disaster.strike()
+        await start_at_the_end(disaster)
+
+    run(scenario)
+    assert caplog.text.count("no_offset_after_restore") == 1
+
+
 def test_a_group_is_warned_once_for_each_topic_however_old_the_restore_is(caplog: pytest.LogCaptureFixture) -> None:
     async def consume(servers: Any) -> None:
         async with AsyncProducer(bootstrap_servers=servers) as producer:
