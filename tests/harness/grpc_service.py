@@ -63,6 +63,8 @@ def grpc_service(
     authorizer = Authorizer(authorization or Authorization(), image, FakeClock())
     quotas = quotas or ClientQuotas(image or MetadataImage.empty, FakeClock())
     commands = commands or SimpleNamespace(image=image or MetadataImage.empty)
+    if not hasattr(commands, "broker_id"):
+        commands.broker_id = 1
     memory = GrpcMemory(getattr(replica_manager, "large_responses", None) or LargeResponses(FakeClock()))
     return BrokerService(
         commands, replica_manager, producer_ids, groups, transactions, marker_writer, authorizer, quotas, memory=memory

@@ -102,6 +102,7 @@ def test_a_fetch_session_does_not_grow_beyond_the_limit_of_its_client() -> None:
 async def over_grpc(broker: OneBroker) -> AsyncIterator[BrokerStub]:
     service = grpc_service(
         commands=broker.context.admin,
+        groups=broker.groups,
         replica_manager=broker.replica_manager,
         authorization=CHECKED,
         image=broker.context.image,
