@@ -113,6 +113,7 @@ nav:
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/containers.md
+          - operations/kubernetes.md
           - operations/monitoring.md
           - operations/registry.md
           - operations/queues.md

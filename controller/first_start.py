@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import grpc.aio
@@ -71,8 +71,13 @@ async def check_is_new(
     return not others or any(response is not None for response in responses.values())
 
 
-async def wait_until_all_have_answered(config: ControllerConfig) -> bool:
+async def wait_until_all_have_answered(
+    config: ControllerConfig, may_be_new: Callable[[], Awaitable[bool]] | None = None
+) -> bool:
     """Returns True once all other voters say that this controller is new, and False once one says that it is not.
+
+    The others say the same if all of them have lost their data. A caller that can tell the difference passes
+    `may_be_new`, and the wait goes on while that returns False.
 
     :raises DataFolderError: it cannot listen, so the others could not ask it
     """
@@ -87,9 +92,9 @@ async def wait_until_all_have_answered(config: ControllerConfig) -> bool:
                 logger.error("%s", reason)
                 return False
             before, awaited = awaited, missing_answers(config.node_id, responses, config.quorum_id)
-            if not awaited:
+            if not awaited and (may_be_new is None or await may_be_new()):
                 return True
-            if awaited != before:
+            if awaited and awaited != before:
                 logger.info("This controller has no data, and asks controllers %s whether the quorum is new", awaited)
             await asyncio.sleep(PAUSE_SECONDS)
     finally:

@@ -152,11 +152,12 @@ def _run(
     settings: NodeSettings, file: Path, environment: Mapping[str, str], registry: RegistryBesideNode | None
 ) -> int:
     notes = environment.get("KLAMM_QUORUM_NOTES")
+    sidecar = environment.get("KLAMM_SIDECAR")
     # This reports mistakes in the variables.
     parser = argparse.ArgumentParser(prog="KLAMM_ADD_SCRAM", usage=argparse.SUPPRESS)
     users = partial(_first_users, parser, settings, environment)
     new_quorum = _is_true(environment, "KLAMM_NEW_QUORUM") if environment.get("KLAMM_NEW_QUORUM") else None
-    first_start = FirstStart(new_quorum, Path(notes) if notes else None, users)
+    first_start = FirstStart(new_quorum, Path(notes) if notes else None, users, Path(sidecar) if sidecar else None)
     log_dir_lost = _is_true(environment, "KLAMM_LOG_DIR_LOST")
     given = argparse.Namespace(config=file, log_level=settings.log_level)
     on_ready = partial(_on_ready, settings, registry)
@@ -164,7 +165,7 @@ def _run(
 
     async def run_combined(config: CombinedConfig) -> int:
         _note_address(config.broker)
-        await first_start.format_if_new(config.controller, config.broker.log_dirs)
+        await first_start.format_if_new(config.controller, config.broker.log_dirs, config.monitoring)
         return await run_node(
             config,
             log_dir_lost=log_dir_lost,
@@ -173,7 +174,7 @@ def _run(
         )
 
     async def run_controller(config: ControllerConfig) -> int:
-        await first_start.format_if_new(config, ())
+        await first_start.format_if_new(config, (), config.monitoring)
         return await controller.run(config, on_ready=lambda: _tell_lines(config.node_id))
 
     async def run_broker(config: BrokerConfig) -> int:

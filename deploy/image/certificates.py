@@ -2,6 +2,7 @@
 
     volumes   for compose: the authority is in FOLDER/authority, and node 1 gets FOLDER/1. Each is a volume of its own
     pod       for Kubernetes: the authority is in a secret, and the node of this pod gets FOLDER
+    copy      for Kubernetes with the user's own certificates: FOLDER gets this pod's files of a mounted secret
 
 The first run makes the authority. Every run makes new keys, so nothing but the authority has to be kept. A node gets
 `node.pem` and `ca.pem`, and sees neither the key of the authority nor that of another node.
@@ -11,29 +12,22 @@ from __future__ import annotations
 
 import argparse
 import base64
-import json
-import os
-import ssl
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from http import HTTPStatus
-from http.client import HTTPException, HTTPSConnection
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...transport.node_identity import NodeRole
 from ...transport.tls.authority import AUTHORITY_DAYS, CertificateAuthority
 from ...transport.tls.node_authority import create_node_authority, issue_to_node
 from ..machine.paths import path_exists
+from .certificate_files import copy_certificates, replace_file
+from .kubernetes_api import KubernetesObject
 
 AUTHORITY_KEY: Final = "ca-key.pem"
 _NODE_USER: Final = 1000  # as in the Dockerfile
-ACCOUNT_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-_SECONDS_MAX: Final = 30
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -42,7 +36,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         given.run(given)
     except (KafkaConfigurationError, OSError) as error:
-        print(f"No certificate was made: {error}", file=sys.stderr)
+        print(f"The node has no certificate: {error}", file=sys.stderr)
         return 1
     return 0
 
@@ -60,12 +54,18 @@ def _parser() -> argparse.ArgumentParser:
     volumes.add_argument("hosts", nargs="+", type=_host_of_node, metavar="ID@HOST", help="a node can have several")
     volumes.set_defaults(run=_fill_volumes)
     pod = commands.add_parser("pod", parents=[shared])
-    pod.add_argument("--secret", required=True, help="the secret for the authority; it must exist")
+    pod.add_argument("--secret", required=True, help="the secret for the authority")
     pod.add_argument("--service", required=True, help="the service that gives each pod a name")
+    pod.add_argument("--bootstrap-service", required=True, help="the service to which clients connect first")
+    pod.add_argument("--domain", default="cluster.local", help="the DNS domain of the Kubernetes cluster")
     pod.add_argument("--also", action="append", default=[], type=_host_of_node, metavar="ID@HOST", help="other names")
-    pod.add_argument("--account", type=Path, default=ACCOUNT_FOLDER, help="the folder of the service account")
     pod.add_argument("pod", help="its name, which ends with the id of the node")
     pod.set_defaults(run=_fill_pod)
+    copy = commands.add_parser("copy")
+    copy.add_argument("secret", type=Path, help="the folder in which the secret is mounted")
+    copy.add_argument("folder", type=Path)
+    copy.add_argument("pod", help="its name")
+    copy.set_defaults(run=lambda given: copy_certificates(given.secret, given.pod, given.folder))
     return parser
 
 
@@ -81,7 +81,7 @@ def _host_of_node(text: str) -> tuple[int, str]:
 def _fill_volumes(given: argparse.Namespace) -> None:
     path = given.folder / "authority" / AUTHORITY_KEY
     if not path_exists(path):
-        _write(path, _new_authority(given))
+        replace_file(path, _new_authority(given))
     authority = CertificateAuthority(path.read_bytes(), time.time())
     for node_id in dict(given.hosts):
         hosts = [host for owner_id, host in given.hosts if owner_id == node_id]
@@ -92,11 +92,23 @@ def _fill_pod(given: argparse.Namespace) -> None:
     ordinal = given.pod.rpartition("-")[2]
     if not ordinal.isdecimal():
         raise KafkaConfigurationError(f"{given.pod} is no pod of a stateful set: its name must end with a number")
-    secret = KubernetesSecret(given.secret, os.environ, given.account)
-    authority = CertificateAuthority(secret.set_default(AUTHORITY_KEY, lambda: _new_authority(given)), time.time())
-    name = f"{given.pod}.{given.service}"
-    hosts = [name, f"{name}.{secret.namespace}.svc", *(host for pod, host in given.also if pod == int(ordinal))]
-    _fill(given.folder, authority, int(ordinal), hosts, given)
+    node_id = int(ordinal)
+    secret = KubernetesObject("Secret", given.secret)
+    # If pods start together, all of them read back the authority of the fastest.
+    while (stored := secret.read().get(AUTHORITY_KEY)) is None:
+        secret.add({AUTHORITY_KEY: base64.b64encode(_new_authority(given)).decode()}, writer=given.pod)
+    authority = CertificateAuthority(base64.b64decode(stored), time.time())
+    hosts = [
+        *_dns_names(f"{given.pod}.{given.service}", secret.namespace, given.domain),
+        *_dns_names(given.bootstrap_service, secret.namespace, given.domain),
+        *(host for owner_id, host in given.also if owner_id == node_id),
+    ]
+    _fill(given.folder, authority, node_id, hosts, given)
+
+
+def _dns_names(name: str, namespace: str, domain: str) -> list[str]:
+    """Returns every form in which a client inside Kubernetes can write a name."""
+    return [name, f"{name}.{namespace}", f"{name}.{namespace}.svc", f"{name}.{namespace}.svc.{domain}"]
 
 
 def _new_authority(given: argparse.Namespace) -> bytes:
@@ -114,74 +126,9 @@ def _fill(
     roles = tuple(NodeRole) if node_id in given.controllers else (NodeRole.BROKER,)
     # It is valid for as long as the authority, because nothing renews it while a node is up, which can be years.
     key_store = issue_to_node(authority, node_id, hosts, roles, workers=given.workers, days=AUTHORITY_DAYS)
-    _write(folder / "ca.pem", authority.certificate, owner)
-    _write(folder / "node.pem", key_store, owner)
+    replace_file(folder / "ca.pem", authority.certificate, owner)
+    replace_file(folder / "node.pem", key_store, owner)
     print(f"Node {node_id} has a new certificate as {' and '.join(roles)}, for {', '.join(hosts)}")
-
-
-def _write(path: Path, content: bytes, owner: int | None = None) -> None:
-    """Replaces a file in one step, because a node may be reading it. Only its owner can read it."""
-    descriptor, name = tempfile.mkstemp(dir=path.parent)
-    with open(descriptor, "wb") as file:
-        file.write(content)
-        file.flush()
-        if owner is not None:
-            os.fchown(descriptor, owner, -1)
-        os.fsync(descriptor)
-    os.replace(name, path)
-
-
-class KubernetesSecret:
-    """A secret in the pod's own namespace, read and written through the Kubernetes API with the pod's account.
-
-    The secret must exist. The account needs only the verbs get and update for it.
-    """
-
-    def __init__(self, name: str, environment: Mapping[str, str], account: Path) -> None:
-        """Creates a client for the Secret with this name.
-
-        `account` is the folder with the files token, ca.crt and namespace.
-
-        :raises KafkaConfigurationError: this is no pod
-        """
-        if "KUBERNETES_SERVICE_HOST" not in environment:
-            raise KafkaConfigurationError("KUBERNETES_SERVICE_HOST is not set, so this is no pod")
-        self._address = environment["KUBERNETES_SERVICE_HOST"], int(environment.get("KUBERNETES_SERVICE_PORT", 443))
-        self._account = account
-        self._name = name
-        self.namespace: Final = (account / "namespace").read_text().strip()
-
-    def set_default(self, key: str, make: Callable[[], bytes]) -> bytes:
-        """Returns the value of a key, after storing `make()` if there is none. Pods that race all get the same value.
-
-        :raises OSError: the API server cannot be reached, or refuses
-        """
-        while True:
-            secret = self._request("GET")
-            data = secret.get("data") or {}
-            if key in data:
-                return base64.b64decode(data[key])
-            # It has the resourceVersion that was read, so the server refuses it if another pod has been faster.
-            self._request("PUT", secret | {"data": data | {key: base64.b64encode(make()).decode()}})
-
-    def _request(self, method: str, secret: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        # Not the default context: since Python 3.13, that refuses the certificates of many older clusters.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(self._account / "ca.crt")
-        token = (self._account / "token").read_text().strip()
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-        path = f"/api/v1/namespaces/{self.namespace}/secrets/{self._name}"
-        with closing(HTTPSConnection(*self._address, timeout=_SECONDS_MAX, context=context)) as connection:
-            try:
-                connection.request(method, path, None if secret is None else json.dumps(secret), headers)
-                response = connection.getresponse()
-                body = response.read().decode(errors="replace")
-            except (OSError, HTTPException) as error:
-                raise OSError(f"the API server of Kubernetes at {self._address[0]} does not answer: {error}") from None
-        if response.status not in (HTTPStatus.OK, HTTPStatus.CONFLICT):
-            raise OSError(f"Kubernetes answers {method} {path} with {response.status}: {body.strip()}")
-        document: dict[str, Any] = json.loads(body)
-        return document
 
 
 if __name__ == "__main__":

@@ -8,9 +8,12 @@ to get wrong: their command is the same at each start, and a volume is lost with
                           it is new if the folder has no note that it was formatted. The folder is on another volume
                           than the data (compose)
     several, and KLAMM_NEW_QUORUM
-                          it is new if that is true, which is for the first start alone (Kubernetes)
+                          it is new if that is true, which is for the first start alone
     several, otherwise    it is new if its broker has no data either, and all other voters answer that they have never
                           heard of it. Until they have answered, it waits
+
+In Kubernetes, the last rule applies to any number of controllers, and the pod's sidecar must also have no record that
+this one was formatted. If it has, all volumes are lost. The node then leaves its volume free for a restore, and waits.
 """
 
 from __future__ import annotations
@@ -24,12 +27,15 @@ from pathlib import Path
 from typing import Final
 
 from ...cluster.process.folder_owner import META_PROPERTIES
+from ...cluster.process.monitoring.config import MonitoringConfig
+from ...cluster.process.monitoring.monitor import Monitor
 from ...cluster.security.scram_credential import ScramCredential
 from ...controller.config import ControllerConfig
 from ...controller.first_users import encode_users
 from ...controller.raft.contract import DataFolderError
 from ...controller.raft.quorum_folder import MARKER, check_unformatted, format_new
 from ..machine.paths import path_exists
+from .sidecar_client import SidecarClient
 from .zookeeper import FOUND_QUORUM, WAY_OUT
 
 logger = logging.getLogger(__name__)
@@ -47,14 +53,22 @@ class FirstStart:
     new_quorum: bool | None = None  # None: ask the other controllers
     notes: Path | None = None
     users: Callable[[], Sequence[ScramCredential]] = tuple  # the users who can log in from the start
+    sidecar: Path | None = None  # its socket, in Kubernetes
 
-    async def format_if_new(self, config: ControllerConfig, log_dirs: Sequence[Path]) -> None:
+    async def format_if_new(
+        self, config: ControllerConfig, log_dirs: Sequence[Path], monitoring: MonitoringConfig
+    ) -> None:
         """Formats the controller's folder if this is its first start. `log_dirs` are those of a broker beside it.
+
+        `monitoring` says where a pod answers its probes while it waits.
 
         :raises DataFolderError: the other controllers know this one, so it has lost its data; or its volume fails
         """
         try:
-            await self._format_if_new(config, log_dirs)
+            if self.sidecar is None:
+                await self._format_if_new(config, log_dirs)
+            else:
+                await self._format_in_pod(config, log_dirs, monitoring, SidecarClient(self.sidecar))
         except OSError as error:
             raise DataFolderError(
                 f"cannot prepare the data of this node: {error}. Give it a volume that user {os.getuid()} may write to"
@@ -76,11 +90,33 @@ class FirstStart:
         if note is not None:  # before the controller votes for the first time
             note.touch()
 
+    async def _format_in_pod(
+        self, config: ControllerConfig, log_dirs: Sequence[Path], monitoring: MonitoringConfig, sidecar: SidecarClient
+    ) -> None:
+        from ...controller.first_start import wait_until_all_have_answered
+
+        folder = config.metadata_log_dir
+        monitor = Monitor(monitoring, sidecar)  # without /healthz, Kubernetes would end the pod during a restore
+        await monitor.start()
+        try:
+            if not path_exists(folder / MARKER):
+                if _has_data(log_dirs) or not await wait_until_all_have_answered(config, sidecar.may_format):
+                    logger.error(
+                        "This controller has lost its data. If the others have theirs, run `python -m "
+                        'klamm.deploy.image readmit` in this pod, and then delete the pod: see "Lost volumes" in '
+                        "docs/operations/kubernetes.md"
+                    )
+                    return
+                format_new(folder, config.quorum_id, first_users=encode_users(self.users()))
+            await sidecar.record_formatted()
+        finally:
+            await monitor.stop()
+
     async def _is_new(self, config: ControllerConfig, log_dirs: Sequence[Path], is_noted: bool | None) -> bool:
         # It imports gRPC, for which a node first sets variables.
         from ...controller.first_start import check_is_new
 
-        has_no_data = not any(map(os.path.exists, (log_dir / META_PROPERTIES for log_dir in log_dirs)))
+        has_no_data = not _has_data(log_dirs)
         if len(config.voters) == 1:
             is_new = has_no_data
         elif is_noted is not None:
@@ -96,6 +132,10 @@ class FirstStart:
             check_unformatted(config.metadata_log_dir)
             await check_is_new(config.node_id, config.voters, config.quorum_id, config.network)
         return is_new
+
+
+def _has_data(log_dirs: Sequence[Path]) -> bool:
+    return any(os.path.exists(log_dir / META_PROPERTIES) for log_dir in log_dirs)
 
 
 async def _wait_for_the_others(config: ControllerConfig) -> bool:

@@ -1,11 +1,11 @@
 # How many nodes. Each is a broker. An upgrade can add more.
 nodes: 3
+# To lower `nodes`, first run `klamm broker drain`, and then confirm the new number here. docs/operations/kubernetes.md
+# has the steps.
+shrinkTo: 0
 # How many of the first nodes are also controllers: 1, 3 or 5. The number cannot change later. By default 3, or 1 if the
 # cluster begins with fewer nodes. If you apply the output of `helm template`, set it before you add nodes to a single one.
 controllers: null
-# Set it to true to install a new cluster: the controllers may then format empty volumes. `helm upgrade` ignores it.
-# With `helm template` or Argo CD, remove it once the pods are ready, or lost volumes could be taken for a new cluster.
-firstStart: false
 
 image:
   repository: klamm
@@ -28,6 +28,7 @@ settings: {}
 
 # For a bucket with tiered topics and backups, see ../bucket-example/values.yaml.
 
+# An upgrade alone cannot change these. docs/operations/kubernetes.md says how to enlarge the volumes.
 storage:
   size: 20Gi
   className: "" # the default one
@@ -37,17 +38,36 @@ resources:
     cpu: 500m
     memory: 1Gi
 
+# The resources of each node's sidecar, and of the pod of `helm test`. If you set a memory limit, allow 128Mi.
+smallResources:
+  requests:
+    cpu: 10m
+    memory: 32Mi
+
+# How long an upgrade waits after each pod. DNS gives out a pod's old address for up to 30 seconds in most clusters.
+minReadySeconds: 30
+
+# The DNS domain of this Kubernetes cluster, for the longest names in the pods' certificates.
+clusterDomain: cluster.local
+
 # The nodes know each other by certificates, which the pods make by themselves. To use those of your own authority, name
-# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/operations/containers.md has the commands.
+# a secret with ca.pem, and a file for each pod, such as RELEASE-0.pem. docs/operations/kubernetes.md has the commands.
 certificates:
   secretName: ""
 
 # A secret whose files every node gets in /etc/kafka/secrets, such as a key store that `settings` name for clients.
 extraSecretName: ""
 
+# The login of `helm test`, if `settings` give the listener GRPC TLS or logins. The secret is mounted in /etc/kafka/secrets,
+# and its client.properties is a file for KLAMM_CLIENT_CONFIG (docs/security/client-logins.md). The user must be allowed
+# to create, write, read and delete topics whose names begin with helm-test-.
+testSecretName: ""
+
 # Addresses for clients outside of Kubernetes: one service for each node.
 external:
   type: "" # NodePort or LoadBalancer
+  # Annotations for these services, such as the one with which your cloud makes a load balancer private.
+  annotations: {}
   # With SASL_SSL, clients need TLS and a password. With PLAINTEXT, or SSL without ssl.client.auth in `settings`, whoever
   # reaches these addresses can read and delete everything.
   protocol: SASL_SSL

@@ -1,4 +1,4 @@
-# Three nodes of Klamm, each a broker and a controller. docs/operations/containers.md says how to start them the first time.
+# Three nodes of Klamm, each a broker and a controller. docs/operations/kubernetes.md says how to run them.
 #
 # kustomize can set the namespace, the image and everything else from outside. The nodes find each other by the names of
 # their pods, so leave those as they are.
@@ -6,7 +6,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - services.yaml
-  - authority.yaml
+  - account.yaml
   - nodes.yaml
   - network-policy.yaml
 images:

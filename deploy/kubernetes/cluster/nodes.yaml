@@ -1,14 +1,3 @@
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: klamm-quorum
-  labels:
-    app.kubernetes.io/name: klamm
-data:
-  # "true" only at the very first start (../first-start). Pods read it when they start, and do not restart
-  # when it changes. Otherwise a controller that lost its volume could vote as if it were new.
-  new: "false"
----
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -33,6 +22,8 @@ spec:
   replicas: 3
   # All at once, because a controller needs the others to become ready.
   podManagementPolicy: Parallel
+  # An upgrade waits this long after each pod, because DNS may still give out the pod's old address.
+  minReadySeconds: 30
   selector:
     matchLabels:
       app.kubernetes.io/name: klamm
@@ -40,12 +31,14 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: klamm
+      annotations:
+        kubectl.kubernetes.io/default-container: klamm
     spec:
       serviceAccountName: klamm
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node hands its partitions over before it ends.
-      terminationGracePeriodSeconds: 90
+      # After the preStop hook, a node has at least 90 seconds to hand its partitions over.
+      terminationGracePeriodSeconds: 300
       securityContext:
         runAsNonRoot: true
         fsGroup: 1000
@@ -67,9 +60,10 @@ spec:
             matchLabels:
               app.kubernetes.io/name: klamm
       initContainers:
-        # Makes the key and the certificate of this pod. Only this container can ask for the authority (authority.yaml).
+        # Gives the node its key and certificate. The node never sees the authority's key.
         - name: certificate
           image: klamm
+          imagePullPolicy: IfNotPresent
           command: [python, -m, klamm.deploy.image.certificates, pod]
           args:
             - --cluster=klamm
@@ -77,6 +71,7 @@ spec:
             - --folder=/etc/kafka/node
             - --secret=klamm-authority
             - --service=klamm-nodes
+            - --bootstrap-service=klamm
             - $(POD_NAME)
           env:
             - name: POD_NAME
@@ -101,6 +96,7 @@ spec:
       containers:
         - name: klamm
           image: klamm
+          imagePullPolicy: IfNotPresent
           env:
             - name: POD_NAME
               valueFrom:
@@ -115,11 +111,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            - name: KLAMM_NEW_QUORUM
-              valueFrom:
-                configMapKeyRef:
-                  name: klamm-quorum
-                  key: new
+            - name: KLAMM_SIDECAR
+              value: /run/sidecar/socket
             - name: CLUSTER_ID
               value: klamm
             # The id of a node is the number of its pod.
@@ -156,13 +149,18 @@ spec:
               containerPort: 9392
             - name: http
               containerPort: 9404
+          # An upgrade ignores the disruption budget, so the node keeps serving while another one is away.
+          lifecycle:
+            preStop:
+              exec:
+                command: [python, -m, klamm.deploy.image.before_stop, "210"]
           # None of the probes that end a pod ask for the state of the cluster: one lost quorum would restart everything.
           startupProbe:
             httpGet:
               path: /healthz
               port: http
-            periodSeconds: 10
-            failureThreshold: 360 # an hour: after a crash, a node first checks its logs
+            periodSeconds: 2
+            failureThreshold: 1800 # an hour: after a crash, a node first checks its logs
           livenessProbe:
             httpGet:
               path: /healthz
@@ -188,10 +186,46 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/kafka/data
+            - name: sidecar
+              mountPath: /run/sidecar
+              readOnly: true
             - name: certificate
               mountPath: /etc/kafka/node
               readOnly: true
+        # Records that the cluster has formed, so that the loss of all volumes is not taken for a first start.
+        - name: sidecar
+          image: klamm
+          imagePullPolicy: IfNotPresent
+          command: [python, -m, klamm.deploy.image.sidecar]
+          args:
+            - --socket=/run/sidecar/socket
+            - --config-map=klamm-formed
+            - --controller-count=3
+            - $(POD_NAME)
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+          resources:
+            requests:
+              cpu: 10m
+              memory: 32Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: sidecar
+              mountPath: /run/sidecar
+            - name: account
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
       volumes:
+        - name: sidecar
+          emptyDir:
+            medium: Memory
         - name: certificate
           emptyDir:
             medium: Memory

@@ -25,11 +25,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{- /* How many of the first nodes are controllers. A release that exists keeps its number. */}}
+{{- /* How many of the first nodes are controllers. A cluster that has run keeps its number. */}}
 {{- define "klamm.controllers" -}}
-{{- $name := include "klamm.name" . -}}
-{{- $before := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-settings" $name) | dig "data" (printf "%s-0" $name) "" -}}
-{{- $had := regexFind "controller.quorum.voters=.*" $before | splitList "@" | rest | len -}}
+{{- $had := int (include "klamm.existingControllers" .) -}}
 {{- $count := int (.Values.controllers | default $had | default (ternary 1 3 (lt (int .Values.nodes) 3))) -}}
 {{- if and $had (ne $had $count) -}}
 {{- fail (printf "controllers cannot change: this cluster has %d" $had) -}}
@@ -126,8 +124,19 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- toYaml $own -}}
 {{- end }}
 
+{{- define "klamm.grpcProtocol" -}}
+{{- $protocols := get (include "klamm.settings" . | fromYaml) "listener.security.protocol.map" | upper | nospace -}}
+{{- regexFind "(^|,)GRPC:[A-Z_]+" $protocols | splitList ":" | last | default "PLAINTEXT" -}}
+{{- end }}
+
+{{- define "klamm.image" -}}
+image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- /* Its argument is the resources of the container. */}}
 {{- define "klamm.containerLimits" -}}
-{{- with .Values.resources -}}
+{{- with . -}}
 resources: {{- toYaml . | nindent 2 }}
 {{ end -}}
 securityContext:
@@ -135,10 +144,4 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
-{{- end }}
-
-{{- /* "true" if the controllers may format empty volumes. IsInstall alone is not enough, because it is always true for
-`helm template`. It is still needed, so that an upgrade ends the first start even if it reuses the values. */}}
-{{- define "klamm.isFirstStart" -}}
-{{- and .Release.IsInstall (eq (toString .Values.firstStart) "true") -}}
 {{- end }}

@@ -1,5 +1,7 @@
 {{- $name := include "klamm.name" . }}
 {{- $ownSecret := .Values.certificates.secretName }}
+{{- include "klamm.refuseFewerNodes" . }}
+{{- include "klamm.refuseOtherStorage" . }}
 {{- if gt (int .Values.nodes) 1 }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -17,28 +19,31 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "klamm.labels" . | nindent 4 }}
+  annotations:
+    # The next upgrade compares this, because Kubernetes rewrites a size such as 1024Gi in the volume template.
+    klamm/storage-size: {{ .Values.storage.size | quote }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.nodes }}
   # All at once, because a controller needs the others to become ready.
   podManagementPolicy: Parallel
+  minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "klamm.selector" . | nindent 6 }}
   template:
     metadata:
       labels: {{- include "klamm.selector" . | nindent 8 }}
       annotations:
+        kubectl.kubernetes.io/default-container: klamm
         # The nodes restart, one after the other, when their settings change.
-        klamm/settings: {{ printf "%s %v" (include "klamm.settings" .) .Values.external | sha256sum | trunc 16 | quote }}
+        klamm/settings: {{ printf "%s %v" (include "klamm.settings" .) (omit .Values.external "annotations") | sha256sum | trunc 16 | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      {{- if not $ownSecret }}
       serviceAccountName: {{ $name }}-nodes
-      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node hands its partitions over before it ends.
-      terminationGracePeriodSeconds: 90
+      # After the preStop hook, a node has at least 90 seconds to hand its partitions over.
+      terminationGracePeriodSeconds: 300
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -68,23 +73,30 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "klamm.selector" . | nindent 14 }}
-      {{- if not $ownSecret }}
       initContainers:
-        # Makes the key and the certificate of this pod. Only this container can ask for the authority.
+        # Gives the node its key and certificate. The node sees neither the authority's key nor those of other pods.
         - name: certificate
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [python, -m, klamm.deploy.image.certificates, pod]
+          {{- include "klamm.image" . | nindent 10 }}
+          command: [python, -m, klamm.deploy.image.certificates]
           args:
+            {{- if $ownSecret }}
+            - copy
+            - /etc/kafka/secrets
+            - /etc/kafka/node
+            {{- else }}
+            - pod
             - --cluster={{ $name }}
             - --controllers={{ until (int (include "klamm.controllers" .)) | join "," }}
             - --workers={{ get .Values.settings "num.workers" | default 1 }}
             - --folder=/etc/kafka/node
             - --secret={{ $name }}-authority
             - --service={{ $name }}-nodes
+            - --bootstrap-service={{ $name }}
+            - --domain={{ .Values.clusterDomain }}
             {{- if .Values.external.type }}
             {{- range $node, $address := .Values.external.addresses }}
             - --also={{ $node }}@{{ regexReplaceAll ":[0-9]+$" $address "" }}
+            {{- end }}
             {{- end }}
             {{- end }}
             - $(POD_NAME)
@@ -93,18 +105,22 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          {{- include "klamm.containerLimits" . | nindent 10 }}
+          {{- include "klamm.containerLimits" .Values.resources | nindent 10 }}
           volumeMounts:
             - name: certificate
               mountPath: /etc/kafka/node
+            {{- if $ownSecret }}
+            - name: all-certificates
+              mountPath: /etc/kafka/secrets
+              readOnly: true
+            {{- else }}
             - name: account
               mountPath: /var/run/secrets/kubernetes.io/serviceaccount
               readOnly: true
-      {{- end }}
+            {{- end }}
       containers:
         - name: klamm
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "klamm.image" . | nindent 10 }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -115,11 +131,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            - name: KLAMM_NEW_QUORUM
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ $name }}-quorum
-                  key: new
+            - name: KLAMM_SIDECAR
+              value: /run/sidecar/socket
             - name: CLUSTER_ID
               value: {{ .Values.clusterId | quote }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
@@ -142,13 +155,18 @@ spec:
               containerPort: 9392
             - name: http
               containerPort: 9404
+          # An upgrade ignores the disruption budget, so the node keeps serving while another one is away.
+          lifecycle:
+            preStop:
+              exec:
+                command: [python, -m, klamm.deploy.image.before_stop, "210"]
           # None of the probes that end a pod ask for the state of the cluster: one lost quorum would restart everything.
           startupProbe:
             httpGet:
               path: /healthz
               port: http
-            periodSeconds: 10
-            failureThreshold: 360 # an hour: after a crash, a node first checks its logs
+            periodSeconds: 2
+            failureThreshold: 1800 # an hour: after a crash, a node first checks its logs
           livenessProbe:
             httpGet:
               path: /healthz
@@ -162,31 +180,60 @@ spec:
               port: http
             periodSeconds: 5
             timeoutSeconds: 5
-          {{- include "klamm.containerLimits" . | nindent 10 }}
+          {{- include "klamm.containerLimits" .Values.resources | nindent 10 }}
           volumeMounts:
             - name: data
               mountPath: /var/lib/kafka/data
+            - name: sidecar
+              mountPath: /run/sidecar
+              readOnly: true
             - name: settings
               mountPath: /mnt/shared/config/server.properties
               subPathExpr: $(POD_NAME)
-            {{- if $ownSecret }}
-            # Two files of the secret, and not the keys of the other pods.
-            - name: certificate
-              mountPath: /etc/kafka/node/node.pem
-              subPathExpr: $(POD_NAME).pem
-            - name: certificate
-              mountPath: /etc/kafka/node/ca.pem
-              subPath: ca.pem
-            {{- else }}
             - name: certificate
               mountPath: /etc/kafka/node
               readOnly: true
-            {{- end }}
             {{- if .Values.extraSecretName }}
             - name: secrets
               mountPath: /etc/kafka/secrets
             {{- end }}
+        # Records that the cluster has formed, and passes renewed certificates on to the node.
+        - name: sidecar
+          {{- include "klamm.image" . | nindent 10 }}
+          command: [python, -m, klamm.deploy.image.sidecar]
+          args:
+            - --socket=/run/sidecar/socket
+            - --config-map={{ $name }}-formed
+            - --controller-count={{ include "klamm.controllers" . }}
+            {{- if $ownSecret }}
+            - --copy
+            - /etc/kafka/secrets
+            - /etc/kafka/node
+            {{- end }}
+            - $(POD_NAME)
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+          {{- include "klamm.containerLimits" .Values.smallResources | nindent 10 }}
+          volumeMounts:
+            - name: sidecar
+              mountPath: /run/sidecar
+            - name: account
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
+            {{- if $ownSecret }}
+            - name: all-certificates
+              mountPath: /etc/kafka/secrets
+              readOnly: true
+            - name: certificate
+              mountPath: /etc/kafka/node
+            {{- end }}
       volumes:
+        - name: sidecar
+          emptyDir:
+            medium: Memory
         - name: settings
           configMap:
             name: {{ $name }}-settings
@@ -197,11 +244,11 @@ spec:
             defaultMode: 0440
         {{- end }}
         {{- if $ownSecret }}
-        - name: certificate
+        - name: all-certificates
           secret:
             secretName: {{ $ownSecret }}
             defaultMode: 0440
-        {{- else }}
+        {{- end }}
         - name: certificate
           emptyDir:
             medium: Memory
@@ -218,7 +265,6 @@ spec:
                     - path: namespace
                       fieldRef:
                         fieldPath: metadata.namespace
-        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

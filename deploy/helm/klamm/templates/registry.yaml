@@ -2,8 +2,7 @@
 {{- $cluster := include "klamm.name" . }}
 {{- $name := printf "%s-registry" $cluster }}
 {{- $secret := .Values.registry.secretName }}
-{{- $protocols := get (include "klamm.settings" . | fromYaml) "listener.security.protocol.map" | upper | nospace }}
-{{- $protocol := regexFind "(^|,)GRPC:[A-Z_]+" $protocols | splitList ":" | last | default "PLAINTEXT" }}
+{{- $protocol := include "klamm.grpcProtocol" . }}
 {{- if and (ne $protocol "PLAINTEXT") (not $secret) }}
 {{- fail (printf "the listener GRPC has %s, so the registry needs a certificate and a login: set registry.secretName" $protocol) }}
 {{- end }}
@@ -47,8 +46,7 @@ spec:
             matchLabels: {{- include "klamm.registrySelector" . | nindent 14 }}
       containers:
         - name: registry
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "klamm.image" . | nindent 10 }}
           env:
             - name: SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS
               value: {{ join "," $servers }}
@@ -111,7 +109,7 @@ spec:
               port: http
             periodSeconds: 5
             timeoutSeconds: 5
-          {{- include "klamm.containerLimits" (dict "Values" .Values.registry) | nindent 10 }}
+          {{- include "klamm.containerLimits" .Values.registry.resources | nindent 10 }}
       {{- if $secret }}
           volumeMounts:
             - name: secrets

@@ -42,6 +42,9 @@ kind: Service
 metadata:
   name: {{ $name }}-{{ $node }}-external
   labels: {{- include "klamm.labels" $ | nindent 4 }}
+  {{- with $.Values.external.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   type: {{ $.Values.external.type }}
   # Clients must reach this very node, also while it is not ready yet.

@@ -1,14 +1,4 @@
 {{- $name := include "klamm.name" . }}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}-quorum
-  labels: {{- include "klamm.labels" . | nindent 4 }}
-data:
-  # Only at the very first start. Pods read it when they start, and do not restart when an upgrade changes it. Otherwise a
-  # controller that lost its volume could vote as if it were new.
-  new: {{ include "klamm.isFirstStart" . | quote }}
----
 # The settings of each node, by the name of its pod.
 apiVersion: v1
 kind: ConfigMap

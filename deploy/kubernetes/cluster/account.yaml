@@ -1,13 +1,5 @@
-# The first pod that starts puts the cluster's certificate authority here. It has no data in this file, so that an update
-# leaves it as it is. No pod mounts it.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: klamm-authority
-  labels:
-    app.kubernetes.io/name: klamm
-type: Opaque
----
+# The pods create the objects that the role names, so that these outlive an uninstall, as the volumes do. The container of
+# the node has no token for this account.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -19,25 +11,29 @@ automountServiceAccountToken: false
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: klamm-authority
+  name: klamm
   labels:
     app.kubernetes.io/name: klamm
 rules:
   - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [klamm-formed]
+    verbs: [get, create, patch]
+  - apiGroups: [""]
     resources: [secrets]
     resourceNames: [klamm-authority]
-    verbs: [get, update]
+    verbs: [get, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: klamm-authority
+  name: klamm
   labels:
     app.kubernetes.io/name: klamm
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: klamm-authority
+  name: klamm
 subjects:
   - kind: ServiceAccount
     name: klamm

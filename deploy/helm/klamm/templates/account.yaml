@@ -1,14 +1,6 @@
-{{- if not .Values.certificates.secretName }}
 {{- $name := include "klamm.name" . }}
-# The first pod that starts puts the cluster's certificate authority here. It has no data in this file, so that an update
-# leaves it as it is. No pod mounts it.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name }}-authority
-  labels: {{- include "klamm.labels" . | nindent 4 }}
-type: Opaque
----
+# The pods create the objects that the role names, so that these outlive an uninstall, as the volumes do. The container of
+# the node has no token for this account.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -19,26 +11,32 @@ automountServiceAccountToken: false
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}-authority
+  name: {{ $name }}-nodes
   labels: {{- include "klamm.labels" . | nindent 4 }}
 rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames:
+      - {{ $name }}-formed
+    verbs: [get, create, patch]
+  {{- if not .Values.certificates.secretName }}
   - apiGroups: [""]
     resources: [secrets]
     resourceNames:
       - {{ $name }}-authority
-    verbs: [get, update]
+    verbs: [get, create, patch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}-authority
+  name: {{ $name }}-nodes
   labels: {{- include "klamm.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}-authority
+  name: {{ $name }}-nodes
 subjects:
   - kind: ServiceAccount
     name: {{ $name }}-nodes
     namespace: {{ .Release.Namespace }}
-{{- end }}
