@@ -25,7 +25,7 @@ class SidecarClient:
         self._reason = "the controller has no data, and waits for all other controllers to say whether it is new"
 
     async def may_format(self) -> bool:
-        """Returns True if the controller has never been formatted. Otherwise it pauses, so it can be called in a loop."""
+        """Returns True if the controller has never been formatted. It pauses before it returns False."""
         return await self._ask(BEFORE_FORMATTING)
 
     async def record_formatted(self) -> None:

@@ -13,11 +13,11 @@ from typing import Any, Final
 
 import pytest
 import yaml
-from harness.kubernetes_api import NAMESPACE
 from harness.repository import ROOT
 
 Manifest = dict[str, Any]
 
+NAMESPACE: Final = "default"
 DEPLOY: Final = Path(os.environ.get("KLAMM_TESTED_COPY", ROOT)) / "deploy"
 """`python -m campaigns.holes` sets the variable, so that the tests read the files that it has changed."""
 _LABELS: Final = {"topology.kubernetes.io/zone": "zone-a"}
@@ -54,7 +54,7 @@ def config_map(manifests: list[Manifest], name: str) -> dict[str, str]:
     return found
 
 
-def variables_of(manifests: list[Manifest], container: Manifest, pod: str) -> dict[str, str]:
+def variables_of(container: Manifest, pod: str) -> dict[str, str]:
     """The variables of a container in the pod with this name."""
     fields = {"metadata.name": pod, "metadata.namespace": NAMESPACE}
     fields |= {f"metadata.labels['{label}']": value for label, value in _LABELS.items()}
@@ -62,11 +62,8 @@ def variables_of(manifests: list[Manifest], container: Manifest, pod: str) -> di
     for variable in container["env"]:
         if "value" in variable:
             value = expanded(variable["value"], found)
-        elif "fieldRef" in variable["valueFrom"]:
-            value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
         else:
-            chosen = variable["valueFrom"]["configMapKeyRef"]
-            value = config_map(manifests, chosen["name"])[chosen["key"]]
+            value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
         found[variable["name"]] = value
     return found
 

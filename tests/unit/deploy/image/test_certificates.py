@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-import base64
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from harness.kubernetes_api import KubernetesApi
-from klamm.deploy.image.certificates import KubernetesSecret, main
+from harness.stored_object import StoredObject
+from klamm.deploy.image import certificates
+from klamm.deploy.image.certificates import main
 from klamm.transport.tls.pem import read_certificates
 
 SHARED = ("--cluster=orders", "--controllers=0,1,2")
 
 
 @pytest.fixture
-def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[KubernetesApi]:
-    with KubernetesApi("127.0.0.1", "authority", tmp_path / "account").run() as running:
-        for name, value in running.environment.items():
-            monkeypatch.setenv(name, value)
-        yield running
+def secret(monkeypatch: pytest.MonkeyPatch) -> StoredObject:
+    stored = StoredObject("authority")
+    monkeypatch.setattr(certificates, "KubernetesObject", lambda *_: stored)
+    return stored
 
 
-def start_pod(api: KubernetesApi, folder: Path, *arguments: str) -> int:
+def start_pod(folder: Path, *arguments: str) -> int:
     folder.mkdir()
-    options = (f"--folder={folder}", "--secret=authority", "--service=nodes", f"--account={api.account}")
+    options = (f"--folder={folder}", "--secret=authority", "--service=nodes", "--bootstrap-service=events")
     return main(["pod", *SHARED, *options, *arguments])
 
 
@@ -52,32 +50,52 @@ def test_each_volume_gets_the_key_of_its_node_alone_and_the_authority_stays(tmp_
     assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*.pem")} == {0o600}
 
 
-def test_a_pod_that_comes_later_gets_a_certificate_of_the_same_authority(api: KubernetesApi, tmp_path: Path) -> None:
+def test_a_pod_that_comes_later_gets_a_certificate_of_the_same_authority(secret: StoredObject, tmp_path: Path) -> None:
     also = ("--also=0@first.example.org", "--also=3@192.0.2.3")
-    assert start_pod(api, tmp_path / "first", *also, "events-0") == 0
-    stored = api.secret
-    assert start_pod(api, tmp_path / "later", *also, "events-3") == 0
-    assert api.secret is stored
-    assert list(stored["data"]) == ["ca-key.pem"], "the key of a node never leaves its pod"
+    assert start_pod(tmp_path / "first", *also, "events-0") == 0
+    stored = secret.read()
+    assert start_pod(tmp_path / "later", *also, "events-3") == 0
+    assert secret.read() == stored
+    assert list(stored) == ["ca-key.pem"], "the key of a node never leaves its pod"
     assert (tmp_path / "first" / "ca.pem").read_bytes() == (tmp_path / "later" / "ca.pem").read_bytes()
     assert names_in(tmp_path / "later") == {
-        *("events-3.nodes", "events-3.nodes.default.svc", "192.0.2.3"),
+        *("events-3.nodes", "events-3.nodes.default", "events-3.nodes.default.svc"),
+        *("events-3.nodes.default.svc.cluster.local", "192.0.2.3"),
+        *("events", "events.default", "events.default.svc", "events.default.svc.cluster.local"),
         "klamm://orders/broker/3",
     }
 
 
-def test_of_pods_that_start_together_all_take_the_authority_of_the_fastest(api: KubernetesApi) -> None:
-    def make_slowly() -> bytes:
-        assert api.update(api.secret | {"data": {"key": base64.b64encode(b"fast").decode()}})
-        return b"slow"
-
-    assert KubernetesSecret("authority", api.environment, api.account).set_default("key", make_slowly) == b"fast"
-
-
-def test_a_pod_that_may_not_use_the_secret_ends_without_a_certificate(
-    api: KubernetesApi, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_of_pods_that_start_together_all_take_the_authority_of_the_fastest(
+    secret: StoredObject, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (api.account / "token").write_text("another")
-    assert start_pod(api, tmp_path / "pod", "events-0") == 1
-    assert "secrets/authority with 403" in capsys.readouterr().err
+    assert start_pod(tmp_path / "fast", "events-0") == 0
+    reads_before_it_was_stored: list[dict[str, str]] = [{}]
+    reads = iter(reads_before_it_was_stored)
+    monkeypatch.setattr(secret, "read", lambda: next(reads, secret.data))
+    assert start_pod(tmp_path / "slow", "events-1") == 0
+    assert (tmp_path / "fast" / "ca.pem").read_bytes() == (tmp_path / "slow" / "ca.pem").read_bytes()
+
+
+def test_a_node_gets_only_its_own_files_of_a_secret_and_keeps_them_if_one_goes_missing(tmp_path: Path) -> None:
+    folder = tmp_path / "node"
+    folder.mkdir()
+    command = ["copy", str(tmp_path), str(folder), "events-1"]
+    for version in ("first", "renewed"):
+        for name in ("ca", "events-0", "events-1"):
+            (tmp_path / f"{name}.pem").write_text(f"{version} {name}")
+        assert main(command) == 0
+    (tmp_path / "ca.pem").write_text("another ca")
+    (tmp_path / "events-1.pem").unlink()
+    assert main(command) == 1
+    files = {path.name: path.read_text() for path in folder.iterdir()}
+    assert files == {"ca.pem": "renewed ca", "node.pem": "renewed events-1"}
+
+
+def test_a_pod_that_cannot_read_the_secret_ends_without_a_certificate(
+    secret: StoredObject, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    secret.is_reachable = False
+    assert start_pod(tmp_path / "pod", "events-0") == 1
+    assert "API server" in capsys.readouterr().err
     assert not list((tmp_path / "pod").iterdir())

@@ -20,7 +20,7 @@ THREE = "1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3"  # nobody listens there, as 
 def is_formatted(folder: Path, voters: str, first_start: FirstStart, log_dir: Path | None = None) -> bool:
     """Whether the controller's folder is formatted after the preparation of a start."""
     config = ControllerConfig.parse(f"node.id=1\ncontroller.quorum.voters={voters}\nmetadata.log.dir={folder}")
-    asyncio.run(first_start.format_if_new(config, [] if log_dir is None else [log_dir]))
+    asyncio.run(first_start.format_if_new(config, [] if log_dir is None else [log_dir], config.monitoring))
     return (folder / MARKER).exists()
 
 

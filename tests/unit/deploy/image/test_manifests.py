@@ -7,8 +7,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from harness.kubernetes_api import KubernetesApi
 from harness.manifests import Manifest, chart_manifests, config_map, expanded, plain_manifests, the_one, variables_of
+from harness.stored_object import StoredObject
 from klamm.broker.config import BrokerConfig
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
@@ -35,20 +35,16 @@ def pod_of(manifests: list[Manifest]) -> Manifest:
 @pytest.fixture
 def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
     """Runs the first container of a pod, and reads the settings of its node."""
+    monkeypatch.setattr(certificates, "KubernetesObject", lambda _, name: StoredObject(name))
 
     def start_pod(manifests: list[Manifest], name: str) -> BrokerConfig | CombinedConfig:
-        (first,), (node,) = pod_of(manifests)["initContainers"], pod_of(manifests)["containers"]
+        (first,), (node, _) = pod_of(manifests)["initContainers"], pod_of(manifests)["containers"]
         folder = tmp_path / name
         folder.mkdir()
-        given = [expanded(each, variables_of(manifests, first, name)) for each in first["command"][3:] + first["args"]]
-        secret = the_one(manifests, "Secret")["metadata"]["name"]
-        with KubernetesApi("127.0.0.1", secret, folder / "account").run() as api:
-            for variable, value in api.environment.items():
-                monkeypatch.setenv(variable, value)
-            given = [each.replace("/etc/kafka/node", str(folder)) for each in given]
-            assert certificates.main([*given, f"--account={api.account}"]) == 0
+        given = [expanded(each, variables_of(first, name)) for each in first["command"][3:] + first["args"]]
+        assert certificates.main([each.replace("/etc/kafka/node", str(folder)) for each in given]) == 0
         mounted = config_map(manifests, "events-settings")[name] if name.startswith("events") else ""
-        settings = node_settings({"HOSTNAME": name} | variables_of(manifests, node, name), mounted=mounted)
+        settings = node_settings({"HOSTNAME": name} | variables_of(node, name), mounted=mounted)
         file = folder / "node.properties"
         file.write_text(settings.text.replace("/etc/kafka/node", str(folder)))
         return CombinedConfig.load(file) if "controller" in settings.roles else BrokerConfig.load(file)
@@ -75,13 +71,16 @@ def test_the_pods_are_one_closed_cluster_to_which_brokers_can_be_added(
 
 @both
 def test_a_node_cannot_ask_for_the_authority_and_an_update_leaves_it(make: Callable[[], list[Manifest]]) -> None:
-    pod, secret = pod_of(make()), the_one(make(), "Secret")
-    assert not {"data", "stringData"} & secret.keys()
+    pod = pod_of(make())
+    name = the_one(make(), "StatefulSet")["metadata"]["name"]
+    kept = [f"{name}-formed", f"{name}-authority"]
+    assert not [each for each in make() if each["metadata"]["name"] in kept], "an uninstall would delete them"
     assert pod["automountServiceAccountToken"] is False
     assert not any("secret" in volume for volume in pod["volumes"])
     assert "account" not in {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
-    (rule,) = the_one(make(), "Role")["rules"]
-    assert (rule["resourceNames"], rule["verbs"]) == ([secret["metadata"]["name"]], ["get", "update"])
+    rules = the_one(make(), "Role")["rules"]
+    assert [rule["resourceNames"] for rule in rules] == [[each] for each in kept]
+    assert all(rule["verbs"] == ["get", "create", "patch"] for rule in rules)
     assert [each["name"] for each in the_one(make(), "RoleBinding")["subjects"]] == [pod["serviceAccountName"]]
 
 
@@ -134,7 +133,6 @@ def test_values_replace_what_the_chart_would_do() -> None:
     manifests = chart_manifests(
         nodes=4,
         external=EXTERNAL | {"protocol": "SSL"},
-        certificates={"secretName": "ours"},
         monitoringFrom=[],
         settings={"ssl.keystore.location": "/ours.pem", "listener.security.protocol.map": "KAFKA:SSL"},
     )
@@ -142,9 +140,6 @@ def test_values_replace_what_the_chart_would_do() -> None:
     assert [line for line in lines if "protocol.map" in line or "external.ssl" in line] == [
         "listener.security.protocol.map=KAFKA:SSL,EXTERNAL:SSL"
     ]
-    mounts = [each for each in pod_of(manifests)["containers"][0]["volumeMounts"] if each["name"] == "certificate"]
-    assert [each.get("subPathExpr") or each["subPath"] for each in mounts] == ["$(POD_NAME).pem", "ca.pem"]
-    assert "initContainers" not in pod_of(manifests)
     assert "9404" not in str(the_one(manifests, "NetworkPolicy"))
 
 
@@ -172,10 +167,39 @@ def test_the_chart_refuses_a_bucket_url_with_a_key(url: str) -> None:
         chart_manifests(settings={"remote.log.storage.url": url})
 
 
-def test_the_rendered_chart_allows_a_new_quorum_only_on_request() -> None:
-    """To `helm template`, and so to Argo CD, every rendering is an install."""
-    assert config_map(chart_manifests(), "events-quorum")["new"] == "false"
-    assert config_map(chart_manifests(firstStart="false"), "events-quorum")["new"] == "false"
-    first = chart_manifests(firstStart=True)
-    assert config_map(first, "events-quorum")["new"] == "true"
-    assert the_one(first, "StatefulSet") == the_one(chart_manifests(), "StatefulSet"), "ending it restarts nothing"
+def test_the_users_secret_is_mounted_for_renewal_and_hidden_from_the_node() -> None:
+    manifests = chart_manifests(certificates={"secretName": "ours"})
+    node, sidecar = pod_of(manifests)["containers"]
+    (secret,) = (volume["name"] for volume in pod_of(manifests)["volumes"] if "secret" in volume)
+    assert not {secret, "account"} & {mount["name"] for mount in node["volumeMounts"]}
+    (mount,) = (mount for mount in sidecar["volumeMounts"] if mount["name"] == secret)
+    assert not {"subPath", "subPathExpr"} & mount.keys()
+    assert mount["mountPath"] in sidecar["args"]
+    assert [rule["resources"] for rule in the_one(manifests, "Role")["rules"]] == [["configmaps"]]
+
+
+@both
+def test_the_wait_before_a_stop_leaves_time_for_the_hand_over(make: Callable[[], list[Manifest]]) -> None:
+    pod = pod_of(make())
+    wait_s = int(pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"][-1])
+    assert pod["terminationGracePeriodSeconds"] - wait_s >= 90
+
+
+@both
+def test_an_image_that_was_loaded_into_the_machine_is_used(make: Callable[[], list[Manifest]]) -> None:
+    pod = pod_of(make())
+    assert {each["imagePullPolicy"] for each in pod["initContainers"] + pod["containers"]} == {"IfNotPresent"}
+
+
+def test_annotations_reach_the_external_services_and_restart_no_node() -> None:
+    annotations = {"example.org/private": "true"}
+    manifests = chart_manifests(nodes=4, external=EXTERNAL | {"annotations": annotations})
+    services = [each["metadata"] for each in manifests if each["metadata"]["name"].endswith("-external")]
+    assert [service["annotations"] for service in services] == [annotations] * 4
+    assert the_one(manifests, "StatefulSet") == the_one(four_pods_of_the_chart(), "StatefulSet")
+
+
+def test_a_confirmation_to_shrink_does_not_outlast_the_next_change() -> None:
+    assert chart_manifests(nodes=3, shrinkTo=3)
+    with pytest.raises(ValueError, match="shrinkTo=0"):
+        chart_manifests(nodes=5, shrinkTo=3)
