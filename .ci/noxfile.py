@@ -262,6 +262,12 @@ def containers(job: Job) -> None:
 
 
 @job_in("builds")
+def kubernetes(job: Job) -> None:
+    """The chart from install to reinstall, and the kustomization, on a real Kubernetes."""
+    job.python("tests/packaging/kubernetes/run.py")
+
+
+@job_in("builds")
 def readme(job: Job) -> None:
     """The commands of the README and the install page, in new environments."""
     job.tests(workers=2)

@@ -72,12 +72,28 @@ jobs:
       # Docker makes the kernel drop forwarded packets, which can include those on the bridge of `make chaos`.
       - name: Let network namespaces reach each other
         run: sudo iptables --policy FORWARD ACCEPT
+      - name: Start a Kubernetes that has the image
+        if: matrix.job == 'kubernetes'
+        env:
+          KUBECONFIG: ${{ runner.temp }}/kubeconfig
+          KLAMM_TEST_ENGINE: unix:///var/run/docker.sock
+        run: |
+          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/kind" --override-channels --channel conda-forge \
+            kubernetes-kind=0.30.0 kubernetes-client=1.34.3 kubernetes-helm=4.2.0
+          export PATH="$RUNNER_TEMP/kind/bin:$PATH"
+          make dev PYTHON=python3.11
+          .venv/bin/python tests/packaging/containers/run.py --save "$RUNNER_TEMP/klamm.tar"
+          kind create cluster --wait 5m
+          kind load image-archive "$RUNNER_TEMP/klamm.tar"
+          kubectl patch storageclass standard --patch '{"allowVolumeExpansion": true}'
+          echo "$RUNNER_TEMP/kind/bin" >> "$GITHUB_PATH"
+          echo "KLAMM_TEST_KUBECONFIG=$KUBECONFIG" >> "$GITHUB_ENV"
       # As root, the script installs kcat and the like, and tests can cut the network between nodes.
       - name: Run the job
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
           sudo env "PATH=$PATH:$RUNNER_TEMP/tools/bin" PYTHON=python3.11 \
-            KLAMM_TEST_ENGINE=unix:///var/run/docker.sock .ci/run "$JOB"
+            KLAMM_TEST_ENGINE=unix:///var/run/docker.sock "KLAMM_TEST_KUBECONFIG=$KLAMM_TEST_KUBECONFIG" .ci/run "$JOB"
 
   first-commands:
     runs-on: ubuntu-24.04

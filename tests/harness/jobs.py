@@ -31,6 +31,7 @@ JOB_OF_FOLDER: Final = {
     "harness": "slow",
     "packaging": "slow",
     "packaging/containers": "containers",
+    "packaging/kubernetes": "kubernetes",
     "simulator": "simulator",
     "benchmarks": "tools",
     "campaigns": "tools",
