@@ -91,6 +91,8 @@ outside() {
             for file in cpuset.cpus cpuset.mems; do
                 if [ -e "$folder/$file" ]; then cat "$folder/../$file" >"$folder/$file"; fi
             done
+            # On a busy machine, the whole cluster would otherwise get the processor time of one process.
+            if [ -e "$folder/cpu.shares" ]; then echo $((10 * 1024)) >"$folder/cpu.shares"; fi
             echo $BASHPID >"$folder/cgroup.procs"
         done
         exec unshare --net --mount --uts --ipc --cgroup --pid --fork --kill-child --mount-proc bash "$0" --inside "$@"

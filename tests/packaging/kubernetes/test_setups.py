@@ -124,7 +124,6 @@ def test_a_corrected_install_starts_and_asks_outsiders_for_a_password(namespace:
     eventually(lambda: [pod["status"]["phase"] for pod in namespace.pods().values()].count("Running") == 1)
 
     namespace.upgrade("allowSharedMachines=true")
-    namespace.run(f"kubectl delete pods {NODES}")
     namespace.wait_until_healthy()
     check_that_nodes_have_only_their_own_keys(namespace)
     namespace.run_in("events-0", LOG_IN_FROM_OUTSIDE)

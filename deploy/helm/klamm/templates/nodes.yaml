@@ -33,6 +33,10 @@ spec:
   template:
     metadata:
       labels: {{- include "klamm.selector" . | nindent 8 }}
+        {{- if not .Values.allowSharedMachines }}
+        # Only pods with this label avoid each other, so old pods do not keep out new ones that may share a machine.
+        klamm/own-machine: "true"
+        {{- end }}
       annotations:
         kubectl.kubernetes.io/default-container: klamm
         # The nodes restart, one after the other, when their settings change.
@@ -66,6 +70,7 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "klamm.selector" . | nindent 18 }}
+                  klamm/own-machine: "true"
       {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
