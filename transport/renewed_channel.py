@@ -6,6 +6,8 @@ streams that last for months, stay on theirs until they end.
 
 While a container restarts, its name does not exist. gRPC then looks it up less and less often, in the end every two
 minutes, and has no option for that. So a channel to a name is replaced when it has been failing for half a second.
+It is also replaced when it has lost its connection. gRPC looks the name up at that moment, and would try that address
+at the next call, however late. If a pod has moved in between, nothing answers there, and the call waits for seconds.
 
 If the two sides refuse each other's certificates, the log says so: callers only see that nobody can be reached.
 """
@@ -73,7 +75,12 @@ class _Connection:
         self.channel = channel
         self.calls = 0
         self.is_old = False
+        self.was_used = False  # a call on it has ended
         self.failing_since_s: float | None = None  # when the first call failed for lack of a connection
+
+    def is_disconnected(self) -> bool:
+        """Returns whether it has lost its connection, and has not tried to connect since."""
+        return self.was_used and self.channel.get_state() is grpc.ChannelConnectivity.IDLE
 
     def keeps_failing(self) -> bool:
         """Returns whether it has been unable to connect for a while. A first attempt may take as long as it needs."""
@@ -125,7 +132,7 @@ class RenewedChannel(grpc.aio.Channel):
         stores = self._stores()
         server = self._server()
         has_old_certificates = stores is not before.stores or server != before.server
-        may_have_old_address = self._can_move and before.keeps_failing()
+        may_have_old_address = self._can_move and (before.is_disconnected() or before.keeps_failing())
         if has_old_certificates or may_have_old_address:
             self._newest = _Connection(stores, server, self._open(stores))
             before.is_old = True
@@ -140,6 +147,7 @@ class RenewedChannel(grpc.aio.Channel):
 
     def _ended(self, connection: _Connection, call: Any) -> None:
         connection.calls -= 1
+        connection.was_used = True
         self._close_if_idle(connection)
         if self._is_closed or connection.is_old:
             return
