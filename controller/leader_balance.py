@@ -31,6 +31,9 @@ logger = logging.getLogger(__name__)
 ELECTIONS_MAX: Final = 1_000
 """The maximum per check, as in Kafka. The next check does the rest."""
 
+_SETTLE_S: Final = 40.0
+"""How long a broker must have been back. It may have a new address, and DNS often keeps the old one for 30 seconds."""
+
 Replicas = AbstractSet[tuple[str, int, int]]
 """Topic, partition and broker."""
 
@@ -43,7 +46,7 @@ def imbalanced(
 ) -> list[TopicPartition]:
     """Returns up to `limit` partitions that their preferred leader could lead but does not. Pure.
 
-    Brokers in `full` get no leadership back, because their disks are full or other brokers cannot reach them.
+    Brokers in `full` get no leadership back, because their disks are full or others may not reach them.
     Nor do those in maintenance, or `damaged` replicas, which would only hand it over again (rule 39).
     """
     partitions = (
@@ -82,6 +85,11 @@ async def keep_balanced(
     damaged: Callable[[], Replicas] = frozenset,
 ) -> None:
     """Checks every `interval_s` seconds, forever. Only the active controller acts."""
+    settle_s = min(_SETTLE_S, interval_s)
     while True:
-        await asyncio.sleep(interval_s)
-        await balance_once(controller, full_brokers(), damaged())
+        await asyncio.sleep(interval_s - settle_s)
+        known_epochs = {broker.broker_epoch for broker in controller.image.brokers.values()}
+        await asyncio.sleep(settle_s)
+        brokers = controller.image.brokers.values()
+        just_started = {broker.broker_id for broker in brokers if broker.broker_epoch not in known_epochs}
+        await balance_once(controller, full_brokers() | just_started, damaged())

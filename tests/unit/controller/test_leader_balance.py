@@ -6,8 +6,9 @@ import asyncio
 from uuid import UUID
 
 import pytest
+from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.cluster.image import MetadataImage
-from klamm.controller.leader_balance import balance_once, imbalanced
+from klamm.controller.leader_balance import balance_once, imbalanced, keep_balanced
 from klamm.controller.problems import damaged_replicas
 from klamm.proto.command_pb2 import ELECTION_PREFERRED, Command, CommandResponse
 from klamm.proto.identifiers import BrokerId
@@ -102,6 +103,22 @@ def test_only_the_active_controller_elects() -> None:
         assert balanced.proposed == []
 
     asyncio.run(main())
+
+
+def test_a_broker_that_has_just_started_gets_nothing_back_until_the_next_check() -> None:
+    async def main(loop: VirtualLoop) -> None:
+        controller = Controller(MetadataImage.empty(), active=True)
+        balancing = loop.create_task(keep_balanced(controller, interval_s=300))
+        await asyncio.sleep(290)
+        controller.image = image(leader=2, isr=(2, 1))
+        await asyncio.sleep(20)
+        assert controller.proposed == []
+
+        await asyncio.sleep(300)
+        assert len(controller.proposed) == 1
+        balancing.cancel()
+
+    run_virtual(main)
 
 
 def test_a_preferred_leader_whose_disk_is_full_gets_nothing_back() -> None:
