@@ -41,7 +41,7 @@ resources:
 # The resources of each node's sidecar, and of the pod of `helm test`. If you set a memory limit, allow 128Mi.
 smallResources:
   requests:
-    cpu: 10m
+    cpu: 50m
     memory: 32Mi
 
 # How long an upgrade waits after each pod. DNS gives out a pod's old address for up to 30 seconds in most clusters.

@@ -209,7 +209,7 @@ spec:
                   fieldPath: metadata.name
           resources:
             requests:
-              cpu: 10m
+              cpu: 50m
               memory: 32Mi
           securityContext:
             allowPrivilegeEscalation: false

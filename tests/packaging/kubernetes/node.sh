@@ -196,9 +196,12 @@ make_image() (
     folder=$(mktemp -d "$STATE/image.XXXXXX")
     install -D --target-directory "$folder/root/bin" "$TOOLS/debian/bin/busybox" "${@:2}"
     cd "$folder"
+    # A static program still needs the loader if it is position-independent.
+    loader=$(ldd /bin/sh | grep -o '/[^ ]*/ld-[^ ]*')
+    install -D "$loader" "root$loader"
     ln -s busybox root/bin/sh
     mkdir -m 1777 root/tmp
-    tar -C root -cf layer.tar bin tmp
+    tar -C root -cf layer.tar .
     cat >config.json <<END
 {"architecture": "$ARCHITECTURE", "os": "linux", "config": {"Entrypoint": ["/bin/busybox", "sleep", "1000d"]},
  "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum <layer.tar | cut -c-64)"]}}

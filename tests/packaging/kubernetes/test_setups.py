@@ -140,8 +140,9 @@ def test_an_upgrade_stops_no_second_node_while_one_is_away(namespace: Namespace)
     eventually(lambda: "events-0" not in namespace.ready_pods())
     namespace.upgrade("podAnnotations.change=one")
     eventually(lambda: "deletionTimestamp" in namespace.pods()["events-2"]["metadata"])
-    for _ in range(10):
-        namespace.run_in("events-2", f"sleep 1; {WRITE}")
+    eventually(lambda: "stop_delayed" in namespace.log("events-2"))
+    for _ in range(3):
+        namespace.run_in("events-2", f"sleep 3; {WRITE}")
     assert needed_pod in namespace.pod_ids()
 
     namespace.run("kubectl delete pod events-0")
