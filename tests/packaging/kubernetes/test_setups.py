@@ -77,7 +77,9 @@ def wait_for_the_backup(namespace: Namespace) -> None:
     def has_a_new_round() -> bool:
         namespace.run_in("events-0", "date | klamm produce other --create-topic")  # an idle cluster makes no rounds
         age_s = int(time.monotonic() - start)
-        return "IS-NEW" in namespace.run_in("events-0", f"if {RESTORE} --check --max-age {age_s}s; then echo IS-NEW; fi")
+        return "IS-NEW" in namespace.run_in(
+            "events-0", f"if {RESTORE} --check --max-age {age_s}s; then echo IS-NEW; fi"
+        )
 
     eventually(has_a_new_round)
 
