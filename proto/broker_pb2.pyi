@@ -189,6 +189,7 @@ class ProduceRequest(_message.Message):
     TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
     IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     PIECE_FIELD_NUMBER: _builtins.int
+    ANNOUNCED_BYTES_FIELD_NUMBER: _builtins.int
     request_id: _builtins.int
     """repeated in the answer"""
     acks: _builtins.int
@@ -203,6 +204,10 @@ class ProduceRequest(_message.Message):
     requests have nothing but a `piece`, until the batch has the length that its header gives. All get one answer.
     """
     piece: _builtins.bytes
+    announced_bytes: _builtins.int
+    """On a ProduceStream, a message with only this field announces the size of the next one, and gets no response. The
+    broker reads on when it has the memory. It could not hold a request back otherwise, because it learns of it too late.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduceRequest]: ...
     def __init__(
@@ -215,10 +220,11 @@ class ProduceRequest(_message.Message):
         transactional_id: _builtins.str = ...,
         is_incomplete: _builtins.bool = ...,
         piece: _builtins.bytes = ...,
+        announced_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "is_incomplete", b"is_incomplete", "partitions", b"partitions", "piece", b"piece", "request_id", b"request_id", "timeout_ms", b"timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "announced_bytes", b"announced_bytes", "is_incomplete", b"is_incomplete", "partitions", b"partitions", "piece", b"piece", "request_id", b"request_id", "timeout_ms", b"timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -276,11 +282,14 @@ class ProduceResponse(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     LOGIN_HAS_ENDED_FIELD_NUMBER: _builtins.int
+    WANTS_ANNOUNCEMENTS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.int
     login_has_ended: _builtins.bool
     """The last response of a stream whose login has ended. It answers no request. Those that have no response by now were
     not carried out: log in again, and send them on a new stream.
     """
+    wants_announcements: _builtins.bool
+    """the broker has little memory, so send `announced_bytes` before each large request"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduceResponse]: ...
     def __init__(
@@ -289,10 +298,11 @@ class ProduceResponse(_message.Message):
         request_id: _builtins.int = ...,
         partitions: _abc.Iterable[Global___PartitionProduceResponse] | None = ...,
         login_has_ended: _builtins.bool = ...,
+        wants_announcements: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["login_has_ended", b"login_has_ended", "partitions", b"partitions", "request_id", b"request_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["login_has_ended", b"login_has_ended", "partitions", b"partitions", "request_id", b"request_id", "wants_announcements", b"wants_announcements"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -225,6 +225,9 @@ def broker_server(
     """
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
     options = dict(_SERVER) | {_WINDOW_OPTION: window_bytes}
+    if window_bytes < WINDOW_BYTES:
+        # Otherwise, each connection keeps a read buffer about as large as its requests, even while it is idle.
+        options["grpc.experimental.tcp_max_read_buffer_size"] = window_bytes
     return grpc.aio.server(
         interceptors=interceptors,
         options=(*options.items(), *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from contextlib import asynccontextmanager
 from functools import partial
 from time import monotonic
 from typing import Any, Final
@@ -39,8 +40,9 @@ FETCH_PARTITIONS_MAX: Final = 200_000
 _FETCH_PARTITION_BYTES: Final = 1600
 _CALL_BYTES: Final = 30 * 1024
 _LOOK_SECONDS: Final = 0.05
-_ARRIVAL_SECONDS: Final = 0.005
-"""The pause between two waiting producers, in which the request of the first can arrive and be counted."""
+_ARRIVAL_POLL_SECONDS: Final = 0.005
+RESERVATION_SECONDS_MAX: Final = 5.0
+"""After this time, a request that was announced and has not arrived no longer makes others wait."""
 
 
 class GrpcMemory:
@@ -59,7 +61,9 @@ class GrpcMemory:
         self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
         self.decompressing: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # by user
         self.long_requests: Final = LongRequests(self.calls)
+        self._announced = Budget[object]("grpc_announced", MEMORY_SCALE.of(REQUEST_BYTES_MAX) // 2)
         self._waiting_producers = asyncio.Lock()
+        self._waiting_producers_of: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by user
 
     @property
     def counted_bytes(self) -> int:
@@ -79,18 +83,37 @@ class GrpcMemory:
             return False
         return self.requests.take(connection, connection.user, size_bytes)
 
-    async def wait_for_backlog(self, user: str) -> None:
-        """Returns when a produce stream may be read. A refusal would only make its client send the request again."""
-        if self._has_backlog():
-            self.requests.report("paused", user)
+    @asynccontextmanager
+    async def reserve_arrival(self, user: str, size_bytes: int) -> AsyncIterator[None]:
+        """Waits until an announced request may be read, and counts it while the body reads it.
+
+        gRPC receives a whole message for each stream that is being read, so only a few may be read at a time.
+        """
+        announced = self._announced
+        # A user waits for its own share first, so that it cannot block the line of all users.
+        async with self._waiting_producers_of.setdefault(user, asyncio.Lock()):
+            await self._pause_while(user, lambda: announced.held_by(user) >= announced.limit // 2)
             async with self._waiting_producers:
-                await asyncio.sleep(_ARRIVAL_SECONDS)
-                while self._has_backlog():  # noqa: ASYNC110 - only the first in line looks
-                    await asyncio.sleep(_ARRIVAL_SECONDS)
+                await self._pause_while(user, lambda: announced.total >= announced.limit or self._has_backlog())
+
+        reservation = object()
+        announced.set(reservation, user, min(size_bytes, announced.limit // 3))  # so one user cannot fill it
+        expiry = asyncio.get_running_loop().call_later(RESERVATION_SECONDS_MAX, announced.release, reservation)
+        try:
+            yield
+        finally:
+            expiry.cancel()
+            announced.release(reservation)
+
+    async def _pause_while(self, user: str, must_wait: Callable[[], bool]) -> None:
+        if must_wait():
+            self.requests.report("paused", user)
+        while must_wait():  # noqa: ASYNC110 - only the first in a line polls
+            await asyncio.sleep(_ARRIVAL_POLL_SECONDS)
 
     def _has_backlog(self) -> bool:
         """Returns True if requests pile up behind unchecked batches. Other requests may keep their memory for long."""
-        if not MEMORY_SCALE.is_reduced or not self.unprepared.total:
+        if not self.unprepared.total:
             return False
         return self.requests.total > MEMORY_SCALE.of(REQUEST_BYTES_MAX) // 4
 

@@ -1,6 +1,7 @@
 """The first interceptor at the gRPC port: counts each call and its messages against the budgets of its user.
 
 gRPC has received a request before the broker sees it, so waiting would free nothing: one that does not fit is refused.
+Only a produce request that its client has announced can wait.
 Compressed requests are decompressed here, when a method reads them. So that never happens before a login.
 """
 
@@ -15,7 +16,9 @@ from typing import Any, Final, NamedTuple
 import grpc
 import grpc.aio
 
+from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.time_slice import TimeSlice
+from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ...transport.ended_calls import end_call, read_next, read_single
@@ -120,12 +123,17 @@ class _Call:
             await abort_with(context, error)
 
     async def _requests(self, context: Context) -> AsyncGenerator[Any]:
+        announced_bytes = 0
         while True:
-            if not self._method.keeps_requests:
-                await self._memory.wait_for_backlog(self._connection.user)
-            request = await read_next(context)
+            if announced_bytes:
+                async with self._memory.reserve_arrival(self._connection.user, announced_bytes):
+                    request = await read_next(context)
+            else:
+                request = await read_next(context)
             if request is grpc.aio.EOF:
                 return
+            if MEMORY_SCALE.is_reduced and isinstance(request, ProduceRequest):
+                announced_bytes = request.announced_bytes
             yield request
             del request  # an idle stream must not keep its last one
             if self._request_bytes and not self._method.keeps_requests:

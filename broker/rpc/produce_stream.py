@@ -73,6 +73,8 @@ class ProduceStream:
         try:
             async with read(requests) as arriving:
                 async for request in arriving:
+                    if request.announced_bytes:  # it is meant for `MemoryGuard`
+                        continue
                     self.error = self._check(request)
                     if self.error:
                         break

@@ -17,6 +17,16 @@ _LENGTH_DELIMITED: Final = 2
 _PARTITIONS: Final = uvarint(ProduceRequest.PARTITIONS_FIELD_NUMBER << 3 | _LENGTH_DELIMITED)
 _RECORDS: Final = uvarint(PartitionProduceRequest.RECORDS_FIELD_NUMBER << 3 | _LENGTH_DELIMITED)
 _PIECE_BYTES: Final = 1024 * 1024
+_UNANNOUNCED_BYTES_MAX: Final = 64 * 1024
+"""HTTP/2 lets this much through even if the broker does not read."""
+
+
+def with_announcement(messages: Sequence[bytes]) -> Sequence[bytes]:
+    """Puts the size of a large request before its messages, so that the broker can wait until it has the memory."""
+    size_bytes = len(messages[0])  # the broker expects the further pieces of a batch anyway
+    if size_bytes <= _UNANNOUNCED_BYTES_MAX:
+        return messages
+    return (ProduceRequest(announced_bytes=size_bytes).SerializeToString(), *messages)
 
 
 def produce_messages(

@@ -35,7 +35,7 @@ from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
 from ..structs import BrokerAddress
 from .partition_queue import PartitionQueue
-from .produce_message import produce_messages
+from .produce_message import produce_messages, with_announcement
 from .producer_batch import ProducerBatch
 
 logger = logging.getLogger(__name__)
@@ -103,6 +103,7 @@ class ProduceStream:
         self._renew_at_s = 0.0  # of the login with which the call was opened
         self._login_began_ms: int | None = None
         self._without_acks = False
+        self._must_announce = True  # until a response on the open call says otherwise
         self._answered_at_ms = 0
         self._now_s = asyncio.get_running_loop().time
         self._reader: asyncio.Task[None] | None = None
@@ -168,6 +169,8 @@ class ProduceStream:
         self._latest_request_id += 1
         request.request_id = self._latest_request_id
         messages = produce_messages(request, partitions)
+        if self._must_announce:
+            messages = with_announcement(messages)
         sent = {entry.batch.topic_partition: entry for entry in batches}
         self._requests[self._latest_request_id] = SentRequest(
             self._clock.monotonic_ms(), sent, messages if self._channels.logs_in else ()
@@ -215,6 +218,7 @@ class ProduceStream:
 
     def _use(self, call: Any, address: BrokerAddress) -> None:
         self._call = call
+        self._must_announce = True
         self.address = address
         self._reader = self._start(self._read(call))
 
@@ -306,6 +310,7 @@ class ProduceStream:
         sent = self._requests.pop(response.request_id, None)
         if sent is None:
             return
+        self._must_announce = response.wants_announcements
         if self._without_acks:
             self._answered_at_ms = self._clock.monotonic_ms()
         results: Results = []

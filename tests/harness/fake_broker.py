@@ -320,6 +320,8 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self, requests: AsyncIterator[pb.ProduceRequest], context: Any
     ) -> AsyncIterator[pb.ProduceResponse]:
         async for request in requests:
+            if request.announced_bytes:
+                continue
             response = await self._produce(request)
             if response is None:
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "connection dropped")

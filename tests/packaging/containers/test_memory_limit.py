@@ -15,6 +15,7 @@ import confluent_kafka
 import docker
 import pytest
 from klamm.client import Admin, Consumer, Producer
+from klamm.transport import channels
 
 CLIENTS: Final = 32
 PARTITIONS: Final = 24
@@ -85,6 +86,24 @@ def test_consumers_of_the_sdk_catch_up_with_a_large_record_among_the_others() ->
 
     with ThreadPoolExecutor(CLIENTS) as pool:
         assert list(pool.map(catch_up, range(CLIENTS))) == [len(values)] * CLIENTS
+
+
+def test_hundreds_of_producers_of_the_sdk_send_at_once_and_need_no_retry(monkeypatch: pytest.MonkeyPatch) -> None:
+    own_connection = ("grpc.use_local_subchannel_pool", 1)  # as producers in separate processes have
+    monkeypatch.setattr(channels, "CLIENT_OPTIONS", (*channels.CLIENT_OPTIONS, own_connection))
+    count = 250
+    all_have_a_stream = threading.Barrier(count, timeout=120)
+    with Producer(bootstrap_servers=GRPC) as first:
+        first.send("orders", b"creates the topic", partition=0).get()
+
+    def send(_: int) -> int:
+        with Producer(bootstrap_servers=GRPC, enable_idempotence=False, retries=0) as producer:
+            producer.send("orders", b"opens the stream", partition=0).get()
+            all_have_a_stream.wait()
+            return producer.send("orders", VALUE, partition=0).get().offset
+
+    with ThreadPoolExecutor(count) as pool:
+        assert len(set(pool.map(send, range(count)))) == count
 
 
 def test_delayed_and_other_batches_that_expand_to_60_mb_arrive() -> None:

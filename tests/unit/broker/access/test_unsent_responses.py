@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from contextlib import AsyncExitStack
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,6 +12,7 @@ import pytest
 from harness.kafka_fetch import NEWEST, fetch, fetch_fields, fill, partitions_of
 from harness.kafka_listener import one_broker, run_as_a_broker_does, soon
 from klamm.broker.access.unsent_responses import UnsentResponses
+from klamm.broker.rpc import client_memory
 from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.cluster.memory_scale import MEMORY_SCALE
 
@@ -92,12 +94,46 @@ def test_grpc_requests_of_many_users_take_little_more_than_the_largest_one(size_
     assert 32 * MIB <= memory.requests.total <= 33 * MIB + size_bytes
 
 
+async def arrive(memory: GrpcMemory, user: str) -> None:
+    async with memory.reserve_arrival(user, MIB):
+        pass
+
+
+@pytest.mark.parametrize("users", [["ann"] * 4, list("abcdefgh")])
+def test_an_announced_request_waits_until_the_earlier_ones_have_arrived(users: list[str]) -> None:
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        async with AsyncExitStack() as arriving:
+            for user in users:
+                await arriving.enter_async_context(memory.reserve_arrival(user, MIB))
+            waiting = asyncio.create_task(arrive(memory, "ann"))
+            await soon(lambda: memory.requests.actions["paused"] == 1)
+            assert not waiting.done()
+        await soon(waiting.done)
+
+    run_as_a_broker_does(main())
+
+
+def test_requests_that_never_arrive_delay_only_their_user_and_not_forever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_memory, "RESERVATION_SECONDS_MAX", 0.01)
+
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        async with memory.reserve_arrival("ann", 1000 * MIB), memory.reserve_arrival("ann", 1000 * MIB):
+            await arrive(memory, "bob")
+            assert memory.requests.actions["paused"] == 0
+            await arrive(memory, "ann")
+            assert memory.requests.actions["paused"] == 1
+
+    run_as_a_broker_does(main())
+
+
 def test_a_produce_stream_waits_while_requests_pile_up_behind_unchecked_batches() -> None:
     async def main() -> None:
         memory = GrpcMemory(Mock())
         assert memory.take_request(memory.of("ipv4:10.0.0.1:1"), 8 * MIB)
         memory.unprepared.set("batch", "ann", MIB)
-        waiting = asyncio.create_task(memory.wait_for_backlog("ann"))
+        waiting = asyncio.create_task(arrive(memory, "ann"))
         assert not (await asyncio.wait([waiting], timeout=0.02))[0]
         memory.unprepared.release("batch")
         await soon(waiting.done)

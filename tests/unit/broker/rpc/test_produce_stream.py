@@ -168,6 +168,7 @@ class Request:
 
     request_id = acks = 1
     is_incomplete = False
+    announced_bytes = 0
     partitions = (broker_pb2.PartitionProduceRequest(topic="t", partition=3, records=b"x" * 1000),)
 
 
