@@ -52,6 +52,7 @@ _CONTROLLER_PORT: Final = 9292
 HTTP_PORT: Final = 9404
 _ROLES: Final = "broker,controller"
 _LOOPBACK_VOTER: Final = re.compile(r"[0-9]+@(localhost|127\.[0-9.]+|\[::1\]):[0-9]+", re.ASCII)
+_FIXED_VOTER: Final = re.compile(r"[0-9]+@(localhost|[0-9.]+|\[.+\]):[0-9]+", re.ASCII)  # its IP address cannot change
 _OF_NODES: Final = frozenset(key.name for key in keys_of(NodeNetworkConfig))
 
 _LOG_LEVEL: Final = "KAFKA_LOG4J_ROOT_LOGLEVEL"
@@ -381,9 +382,10 @@ def _keep_default_grpc_port(settings: dict[str, str]) -> None:
 
 
 def _add_controller_listener(settings: dict[str, str]) -> None:
-    """Lets a controller listen on all interfaces, unless `listeners` names it or its voter is on loopback.
+    """Lets a controller listen on all interfaces, unless `listeners` names it or its voter has a fixed address.
 
     By default, it listens at the IP address that its name has at the start, and a running container can get another.
+    A voter that is given by its IP address stays there: in the host's network, other interfaces may be public.
     """
     names = _controller_names(settings)
     if any(listener.name.upper() in names for listener in _parts(settings.get("listeners", ""))):
@@ -391,7 +393,7 @@ def _add_controller_listener(settings: dict[str, str]) -> None:
     node_id = settings.get("node.id") or settings["broker.id"]
     voters = map(str.strip, settings.get(VOTERS.name, "").split(","))
     own_voter = next((voter for voter in voters if voter.startswith(f"{node_id}@")), None)
-    if own_voter is None or _LOOPBACK_VOTER.fullmatch(own_voter):
+    if own_voter is None or _FIXED_VOTER.fullmatch(own_voter):
         return
     _remove_unused_controller_protocol(settings)
     port = own_voter.rpartition(":")[2]

@@ -107,6 +107,12 @@ def test_a_controller_listens_at_any_address_that_its_container_may_get(variable
     assert str(combined(settings).controller.listen) == listen
 
 
+@pytest.mark.parametrize("address", ["10.0.0.1:9093", "[fd00::1]:9093"])
+def test_a_controller_that_is_given_by_its_ip_address_listens_only_there(address: str) -> None:
+    settings = node_settings({"KAFKA_CONTROLLER_QUORUM_VOTERS": f"1@{address}", "KAFKA_PROCESS_ROLES": "controller"})
+    assert str(ControllerConfig.parse(settings.text).listen) == address
+
+
 def test_a_controller_without_a_broker_also_listens_at_any_address() -> None:
     settings = node_settings({"KAFKA_CONTROLLER_QUORUM_VOTERS": THREE_VOTERS, "KAFKA_PROCESS_ROLES": "controller"})
     assert str(ControllerConfig.parse(settings.text).listen) == "0.0.0.0:9093"
