@@ -36,6 +36,11 @@ spec:
           echo "The listener GRPC needs TLS or a login. Set testSecretName, as values.yaml explains."
           exit 1
           {{- else }}
+          # After a reinstall, DNS may give out the service's old address for half a minute.
+          for attempt in $(seq 12); do
+            klamm topics list > /dev/null && break
+            sleep 3
+          done
           topic="helm-test-$POD_UID"
           klamm topics create "$topic" --partitions 1
           trap 'klamm topics delete "$topic" --yes' EXIT
