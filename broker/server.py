@@ -169,7 +169,11 @@ class BrokerServer:
         self._components = self._build_components(controller, certificates)
         self._grpc.bind(self.components, certificates)
         await self._join_cluster()
+        has_new_workers = not set(config.worker_ids).issubset(self.components.metadata.image.brokers)
         self._workers.let_register()
+        if has_new_workers:
+            # Otherwise, the cluster would look complete without them, and the first topics would all use one core.
+            await self._workers.wait_until_serving()
         await self._serve()
         await self._workers.wait_until_serving()
         await self._wait_for_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))

@@ -301,3 +301,22 @@ def test_a_restore_gives_partitions_to_all_workers(tmp_path: Path) -> None:
         assert new.run("consume", "orders", "--from-beginning", "--exit-at-end").count("order") == PARTITIONS
         [topic] = stack.enter_context(Admin(bootstrap_servers=new.servers)).describe_topics(["orders"])
         assert {partition.replicas[0] for partition in topic.partitions} == {1, 2, 3, 1001, 1002, 1003}
+
+
+def test_a_new_broker_gets_no_partitions_before_its_worker_has_started(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        nodes = Nodes(tmp_path)
+        stack.callback(nodes.kill_all)
+        for node_id in IDS:
+            nodes.start(node_id, "--new-quorum", workers=2 if node_id == 1 else 1)
+        wait_for(lambda: "worker_started" in nodes.log(1))
+        nodes.worker(1).suspend()
+        try:
+            wait_for(lambda: "broker_registered" in nodes.log(1))
+            wait_for(lambda: not nodes.readiness(2) and not nodes.readiness(3))
+            admin = stack.enter_context(Admin(bootstrap_servers=nodes.address(2, "GRPC")))
+            admin.create_topics([NewTopic("early", PARTITIONS, 1)])
+            assert (1,) not in replicas_of(nodes, "early")
+        finally:
+            nodes.worker(1).resume()
+        nodes.wait_until_ready()
