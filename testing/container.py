@@ -31,7 +31,7 @@ GRPC_PORT: Final = 9192
 INSIDE_PORT: Final = 29092
 HTTP_PORT: Final = 9404
 REGISTRY_PORT: Final = 8081
-REGISTRY_HTTP_PORT: Final = 9405
+REGISTRY_HTTP_PORT: Final = 9403
 
 _FIND_FILE: Final = """
 folder=/var/tmp

@@ -8,7 +8,7 @@ import sys
 from http.client import HTTPConnection, HTTPException
 
 REGISTRY_LISTENER = "SCHEMA_REGISTRY_HTTP_LISTENER"
-REGISTRY_LISTENER_BESIDE_NODE = "0.0.0.0:9405"
+REGISTRY_LISTENER_BESIDE_NODE = "0.0.0.0:9403"  # the ports above 9404 belong to the workers
 _LISTENER = "0.0.0.0:9404"
 _SECONDS = 5
 

@@ -11,11 +11,13 @@ from harness.manifests import DEPLOY, NAMESPACE, chart_manifests, the_one
 from harness.samples import sample
 from klamm.deploy.image import run_folder
 from klamm.deploy.image.__main__ import _registry_beside
-from klamm.deploy.image.environment import node_settings
+from klamm.deploy.image.environment import HTTP_PORT, node_settings
+from klamm.deploy.image.health import REGISTRY_LISTENER_BESIDE_NODE
 from klamm.deploy.image.other_images import is_for_registry_alone
 from klamm.deploy.image.registry import find_brokers, registry_settings
 from klamm.deploy.image.registry_variables import PREFIX, SERVERS, registry_variables
 from klamm.proto.errors import KafkaConfigurationError
+from klamm.proto.identifiers import WORKERS_MAX
 from klamm.registry.settings import RegistrySettings
 from klamm.transport.tls.node_authority import create_node_authority
 
@@ -147,3 +149,8 @@ def test_the_jaas_file_of_javas_options_has_the_password_file_and_the_own_login(
         KAFKASTORE_SASL_MECHANISM="PLAIN",
     )
     assert (settings.jaas_file, settings.client["sasl_plain_username"], settings.remarks) == (str(jaas), "ann", ())
+
+
+def test_a_registry_beside_a_node_takes_no_port_of_a_worker() -> None:
+    port = int(REGISTRY_LISTENER_BESIDE_NODE.rpartition(":")[2])
+    assert port not in range(HTTP_PORT, HTTP_PORT + WORKERS_MAX)
