@@ -19,6 +19,7 @@ clusterId: klamm
 
 # Settings of the nodes, by the names in docs/reference/configuration.md. They go into a ConfigMap, so passwords and
 # private keys are refused. Keep those in `extraSecretName`, and refer to its files as the last three lines do.
+# A value can be a list or have several lines. Write a backslash as two, as in a properties file.
 settings: {}
 #  num.partitions: 6
 #  log.retention.ms: 86400000
@@ -116,6 +117,14 @@ serviceMonitor: false
 
 # Whether two nodes may share a machine: then its loss can stop the cluster.
 allowSharedMachines: false
+
+# The security context of all pods. On OpenShift, which chooses the user and the group, set fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
 
 podAnnotations: {}
 nodeSelector: {}

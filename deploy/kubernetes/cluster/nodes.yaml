@@ -243,7 +243,10 @@ spec:
                       fieldRef:
                         fieldPath: metadata.namespace
   volumeClaimTemplates:
-    - metadata:
+    # Kubernetes would add the version and the kind, and Argo CD would report that as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -77,6 +77,25 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- regexReplaceAll "[0-9]+$" . (include "klamm.grpcPort" .) -}}
 {{- end }}
 
+{{- /* The value of a setting as one line of a properties file. Its argument has the `key` and the `value`. */}}
+{{- define "klamm.settingText" -}}
+{{- if kindIs "map" .value -}}
+{{- fail (printf `settings: %s has nested keys. Write the whole name of a setting as one key; on the command line, escape its dots, as in --set 'settings.num\.partitions=6'` .key) -}}
+{{- else if kindIs "slice" .value -}}
+{{- $separator := ternary ";" "," (eq .key "super.users") -}}
+{{- include "klamm.settingText" (dict "key" .key "value" (join $separator .value)) -}}
+{{- else if and (kindIs "float64" .value) (eq (floor .value) .value) -}}
+{{- /* Helm reads all numbers in a file as floats, which are exact only below 2^53. */ -}}
+{{- if ge .value 9007199254740992.0 -}}
+{{- fail (printf "settings: %s is so large that Helm would round it; put the number in quotes" .key) -}}
+{{- end -}}
+{{- int64 .value -}}
+{{- else -}}
+{{- $withoutContinuations := regexReplaceAll `\\\n[ \t]*` (toString .value | replace "\r\n" "\n") "" -}}
+{{- $withoutContinuations | trim | replace "\n" `\n` -}}
+{{- end -}}
+{{- end }}
+
 {{- /* The settings that all nodes share, as YAML. Those in the values replace those of the chart. */}}
 {{- define "klamm.settings" -}}
 {{- $own := dict "controller.quorum.voters" (include "klamm.voters" .) -}}
@@ -97,7 +116,13 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if or (and $isSecret $text) $hasSecret -}}
 {{- fail (printf "settings: %s has a secret, which a ConfigMap would show to others; put it into the secret that extraSecretName names, and refer to it with a config provider, as values.yaml shows" $key) -}}
 {{- end -}}
-{{- $_ := set $own $key $value -}}
+{{- /* In Helm, null removes a value. */ -}}
+{{- if not (kindIs "invalid" $value) -}}
+{{- $_ := set $own $key (include "klamm.settingText" (dict "key" $key "value" $value)) -}}
+{{- end -}}
+{{- end -}}
+{{- if and (gt (int (get $own "num.workers")) 1) (or .Values.networkPolicy .Values.external.type) -}}
+{{- fail "settings: num.workers must be 1, because the chart opens only the first worker's ports to clients; raise nodes instead" -}}
 {{- end -}}
 {{- if .Values.external.type -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}

@@ -57,12 +57,7 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- if not .Values.allowSharedMachines }}
       affinity:
         podAntiAffinity:
@@ -271,7 +266,10 @@ spec:
                       fieldRef:
                         fieldPath: metadata.namespace
   volumeClaimTemplates:
-    - metadata:
+    # Kubernetes would add the version and the kind, and Argo CD would report that as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -20,10 +20,7 @@ spec:
     metadata:
       labels: {{- include "klamm.selector" . | nindent 8 }}
     spec:
-      securityContext:
-        runAsNonRoot: true
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       containers:
         - name: unused
           {{- include "klamm.image" . | nindent 10 }}

@@ -26,6 +26,6 @@ data:
       {{- if $.Values.external.type }},EXTERNAL://{{ index $.Values.external.addresses $node }}{{ end }}
       {{- if include "klamm.hasExternalGrpc" $ }},GRPC_EXTERNAL://{{ include "klamm.grpcAddress" (index $.Values.external.addresses $node) }}{{ end }}
     {{- range $key, $value := $settings }}
-    {{ $key }}={{ if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ int64 $value }}{{ else }}{{ $value }}{{ end }}
+    {{ $key }}={{ $value }}
     {{- end }}
   {{- end }}

@@ -20,11 +20,7 @@ spec:
   {{ $key }}: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- end }}
-  securityContext:
-    runAsNonRoot: true
-    fsGroup: 1000
-    seccompProfile:
-      type: RuntimeDefault
+  securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   containers:
     - name: test
       {{- include "klamm.image" . | nindent 6 }}

@@ -10,6 +10,7 @@ import pytest
 from harness.manifests import Manifest, chart_manifests, config_map, expanded, plain_manifests, the_one, variables_of
 from harness.stored_object import StoredObject
 from klamm.broker.config import BrokerConfig
+from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
@@ -203,3 +204,54 @@ def test_a_confirmation_to_shrink_does_not_outlast_the_next_change() -> None:
     assert chart_manifests(nodes=3, shrinkTo=3)
     with pytest.raises(ValueError, match="shrinkTo=0"):
         chart_manifests(nodes=5, shrinkTo=3)
+
+
+def test_settings_reach_the_node_as_they_are_written_in_yaml() -> None:
+    certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"
+    settings = {
+        "log.cleanup.policy": ["compact", "delete"],
+        "super.users": ["User:CN=a,O=b", "User:c"],
+        "ssl.truststore.certificates": certificate + "\n",
+        "sasl.enabled.mechanisms": "PLAIN,\\\n  SCRAM-SHA-512\n",
+        "log.retention.bytes": 10737418240,
+        "log.retention.ms": "9223372036854775807",
+        "log.cleaner.min.cleanable.ratio": 0.25,
+        "delete.topic.enable": False,
+        "num.partitions": None,
+    }
+    read = parse_properties(config_map(chart_manifests(settings=settings), "events-settings")["events-0"])
+    assert {name: read.get(name) for name in settings} == {
+        "log.cleanup.policy": "compact,delete",
+        "super.users": "User:CN=a,O=b;User:c",
+        "ssl.truststore.certificates": certificate,
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
+        "log.retention.bytes": "10737418240",
+        "log.retention.ms": "9223372036854775807",
+        "log.cleaner.min.cleanable.ratio": "0.25",
+        "delete.topic.enable": "false",
+        "num.partitions": None,
+    }
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("log.retention.ms", 2**63 - 1), ("authorizer", {"class": {"name": "StandardAuthorizer"}}), ("num.workers", 2)],
+    ids=["a number that Helm rounds", "dots that --set has split", "workers with closed ports"],
+)
+def test_the_chart_refuses_a_setting_that_would_not_work(name: str, value: object) -> None:
+    with pytest.raises(ValueError, match=f"settings: {name}"):
+        chart_manifests(settings={name: value})
+
+
+def test_the_platform_can_choose_the_user_and_group_of_all_pods() -> None:
+    manifests = chart_manifests(registry={"enabled": True}, podSecurityContext={"fsGroup": None})
+    registry = the_one(manifests, "Deployment")["spec"]["template"]["spec"]
+    for pod in (pod_of(manifests), registry, the_one(manifests, "Pod")["spec"]):
+        assert not {"fsGroup", "runAsUser"} & pod["securityContext"].keys()
+        assert pod["securityContext"]["runAsNonRoot"]
+
+
+@both
+def test_the_volume_template_has_the_fields_that_argo_cd_compares(make: Callable[[], list[Manifest]]) -> None:
+    (claim,) = the_one(make(), "StatefulSet")["spec"]["volumeClaimTemplates"]
+    assert (claim["apiVersion"], claim["kind"]) == ("v1", "PersistentVolumeClaim")
