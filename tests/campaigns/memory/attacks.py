@@ -396,6 +396,16 @@ def _stream(target: Target, requests: Iterator[broker_pb2.ProduceRequest]) -> An
     return call
 
 
+def announced_batches(target: Target) -> None:
+    """Announces a large request on many streams at once, and then sends it."""
+    request = _produce(OWN_TOPIC, bytes(800_000))
+    announcement = broker_pb2.ProduceRequest(announced_bytes=request.ByteSize())
+    streams = [_stream(target, iter([announcement, request])) for _ in range(50)]
+    for stream in streams:
+        response = next(stream)
+        assert not response.partitions[0].error_code, response
+
+
 def slow_batches(count: int, size: int, compression: int, target: Target) -> None:
     """The topic asks for gzip, so the broker must compress a plain batch, and decompress any other to check it.
 
@@ -532,6 +542,7 @@ ATTACKS: Final = (
     Attack(
         "grpc_arriving", "40 x 10 unfinished streams of 2 MiB", partial(unfinished_calls, _STREAM, 40, 10, 2 * MIB), 256
     ),
+    Attack("grpc_announced", "50 announced batches of 800 KB", announced_batches, 256),
     Attack("grpc_requests", "80 waiting calls of 8 MiB", waiting_calls, 512),
     Attack("grpc_calls", "3 x 4,000 calls", partial(unfinished_calls, _PUBLISH, 3, 4_000, 1), 600),
     Attack(

@@ -100,6 +100,7 @@ async def arrive(memory: GrpcMemory, user: str) -> None:
 
 
 @pytest.mark.parametrize("users", [["ann"] * 4, list("abcdefgh")])
+@pytest.mark.buffers("grpc_announced")
 def test_an_announced_request_waits_until_the_earlier_ones_have_arrived(users: list[str]) -> None:
     async def main() -> None:
         memory = GrpcMemory(Mock())
