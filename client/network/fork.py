@@ -66,13 +66,19 @@ def inherited_client_error() -> IllegalStateError:
     return IllegalStateError(f"this client was created before a fork; {_refusal or FORK_ADVICE}")
 
 
+def is_grpc_running() -> bool:
+    """Returns True if Klamm or another library uses gRPC, so that a fork could not. It needs `can_see_threads`."""
+    _before_fork()
+    return _grpc_may_run or _has_grpc_threads()
+
+
 def _connected_users() -> list[GrpcUser]:
     return [user for reference in _connected.copy() if (user := reference()) is not None]
 
 
 def _before_fork() -> None:
     global _grpc_may_run, _has_waited
-    if not _grpc_may_run or _refusal is not None or not _can_see_threads():
+    if not _grpc_may_run or _refusal is not None or not can_see_threads():
         return
     if not all(user.is_closing for user in _connected_users()):
         return
@@ -92,7 +98,8 @@ def _wait_for_grpc_to_end() -> None:
         time.sleep(_PAUSE_S)
 
 
-def _can_see_threads() -> bool:
+def can_see_threads() -> bool:
+    """Returns True if this system shows the names of a process's threads."""
     return sys.platform == "linux" and os.path.isdir("/proc/self/task")  # psutil does not tell their names
 
 
@@ -109,7 +116,7 @@ def _after_fork_in_child() -> None:
     if not _grpc_may_run or _refusal is not None:
         return
     names = " and ".join(sorted({user.name for user in _connected_users()}))
-    advice = f"close {names} before the fork, {FORK_ADVICE}" if names and _can_see_threads() else FORK_ADVICE
+    advice = f"close {names} before the fork, {FORK_ADVICE}" if names and can_see_threads() else FORK_ADVICE
     _refusal = f"gRPC does not work in this process, because it was running in the parent at the fork; {advice}"
 
 

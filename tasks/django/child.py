@@ -1,10 +1,11 @@
-"""A child process that runs tasks one after the other, while its parent holds their jobs.
+"""A child process that runs tasks one after the other, while the worker holds their jobs.
 
-A task can then hang, crash or hold the GIL, and the parent still responds to the brokers. The child leads a process
+A task can then hang, crash or hold the GIL, and the worker still responds to the brokers. The child leads a process
 group, so that whatever a task has started can be killed with it.
 
-The parent sends an `Attempt`, as a line of JSON followed by the job's value. The child responds with an `Outcome` as
-JSON. It sends an empty message when it is ready for its first task, and when it begins to store a result.
+The worker sends an `Attempt`, as a line of JSON followed by the job's value. The child responds with an `Outcome` as
+JSON. It sends an empty message when it is ready for its first task, and when it begins to store a result. A second
+pipe, the lifeline, carries nothing, and closes when the worker dies.
 """
 
 import fcntl
@@ -15,11 +16,11 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import django
 from django.db import close_old_connections
@@ -29,6 +30,9 @@ from .errors import TimeLimitExceeded, WorkerLost
 from .logs import show_failures_by_default
 from .runner import STORE_SECONDS_MAX, Action, Attempt, Outcome, Runner
 from .stop_signals import handling_stop_signals
+from .template import ForkedProcess
+
+Process: TypeAlias = BaseProcess | ForkedProcess
 
 _CHECK_SECONDS: Final = 0.2
 _EXIT_SECONDS_MAX: Final = 10
@@ -43,16 +47,18 @@ class Limits(NamedTuple):
 
 
 class Child:
-    """The parent's side of a child process. Only one thread may use it. Call `close` at the end."""
+    """The worker's side of a child process. Only one thread may use it. Call `close` at the end.
 
-    def __init__(self, backend_alias: str, limits: Limits) -> None:
+    :param start: starts the process, given its ends of the pipe and of the lifeline
+    """
+
+    def __init__(self, start: Callable[[Connection, Connection], Process], limits: Limits) -> None:
         self._limits = limits
         self._task_count = 0
-        spawn = multiprocessing.get_context("spawn")  # gRPC and database connections do not survive a fork
-        self._pipe, childs_end = spawn.Pipe()
-        self._process: BaseProcess = spawn.Process(target=_serve, args=(backend_alias, childs_end))
-        with childs_end:
-            self._process.start()
+        self._pipe, childs_pipe = multiprocessing.Pipe()
+        childs_lifeline, self._lifeline = multiprocessing.Pipe(duplex=False)
+        with childs_pipe, childs_lifeline:
+            self._process = start(childs_pipe, childs_lifeline)
 
     @property
     def is_usable(self) -> bool:
@@ -90,8 +96,9 @@ class Child:
     def close(self) -> None:
         """Lets the child exit, and kills what its tasks have left behind."""
         self._pipe.close()
-        self._process.join(_EXIT_SECONDS_MAX)
+        self._wait_for_exit()
         self._kill()
+        self._lifeline.close()
 
     def _receive(self, is_too_late: Callable[[], bool]) -> bytes:
         with suppress(EOFError, OSError):
@@ -104,35 +111,59 @@ class Child:
                     raise TimeLimitExceeded(f"the task took longer than {self._limits.time_limit_s:g} s")
             else:
                 return self._pipe.recv_bytes()
-        self._process.join(_CHECK_SECONDS)  # for its own exit code, if it is on its way out
+        raise WorkerLost(self._describe_end())
+
+    def _describe_end(self) -> str:
+        """Ends a child that has died or closed its pipe, and returns what has happened to it."""
+        self._wait_for_exit()  # for its own exit code; a large site takes a while to exit
+        is_stuck = self._process.is_alive()
         self._kill()
-        exit_code = self._exit_code()
+        exit_code = self._process.exitcode
+        if is_stuck:
+            return "its process has closed the pipe to the worker, and was killed because it did not exit"
+        if exit_code is None:  # only the template could have told
+            return "its process has ended"
         if exit_code < 0:
-            raise WorkerLost(f"its process was ended by signal {-exit_code} ({signal.strsignal(-exit_code)})")
-        raise WorkerLost(f"its process has exited with code {exit_code}")
+            return f"its process was ended by signal {-exit_code} ({signal.strsignal(-exit_code)})"
+        return f"its process has exited with code {exit_code}"
+
+    def _wait_for_exit(self) -> None:
+        # One long `join` would also wait for the processes that a spawned child has forked.
+        deadline = time.monotonic() + _EXIT_SECONDS_MAX
+        while self._process.is_alive() and time.monotonic() < deadline:
+            self._process.join(_CHECK_SECONDS)
 
     def _kill(self) -> None:
         assert self._process.pid is not None
         with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a group of zombies
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.kill()  # it may have no group yet, or may have left it
-        self._exit_code()
-
-    def _exit_code(self) -> int:
-        while (exit_code := self._process.exitcode) is None:  # another thread may be collecting it
+        self._process.join()
+        while self._process.is_alive():  # another thread may be collecting it
             self._process.join()
-        return exit_code
 
 
-def _serve(backend_alias: str, pipe: Connection) -> None:
-    """Runs tasks until the parent closes the pipe."""
-    os.setpgid(0, 0)
-    _die_with_parent()
+def serve_forked(backend_alias: str, descriptors: Sequence[int]) -> None:
+    """The main function of a child that has inherited the site."""
+    pipe, lifeline = map(Connection, descriptors)
+    _serve(backend_alias, pipe, lifeline, must_load_site=False)
+
+
+def serve_spawned(backend_alias: str, pipe: Connection, lifeline: Connection) -> None:
+    """The main function of a child in a new interpreter."""
     multiprocessing.set_start_method(None, force=True)  # a task's own pool must get the default, and not "spawn"
-    # Only the parent decides when to stop. A service manager may send its signal to all processes.
+    _serve(backend_alias, pipe, lifeline, must_load_site=True)
+
+
+def _serve(backend_alias: str, pipe: Connection, lifeline: Connection, *, must_load_site: bool) -> None:
+    """Runs tasks until the worker closes the pipe."""
+    _leave_terminal()
+    _die_with_worker(lifeline)
+    # Only the worker decides when to stop. A service manager may send its signal to all processes.
     with handling_stop_signals(lambda number, frame: None):
-        django.setup()
-        show_failures_by_default()
+        if must_load_site:
+            django.setup()
+            show_failures_by_default()
         runner = Runner(task_backends[backend_alias], before_storing=lambda: pipe.send_bytes(_NOTICE))
         pipe.send_bytes(_NOTICE)
         while (attempt := _next_attempt(pipe)) is not None:
@@ -151,18 +182,27 @@ def _next_attempt(pipe: Connection) -> Attempt | None:
     return Attempt._make([*json.loads(header), value])
 
 
-def _die_with_parent() -> None:
-    """Has this process group killed when the parent dies, because the job then goes to another worker.
+def _leave_terminal() -> None:
+    """Starts a session, and with it a process group, that has no terminal and no input.
 
-    The kernel sends a signal when the parent's end of a pipe closes. A thread that waited for that would need the GIL.
+    In a background group of the worker's terminal, the kernel would stop programs that set it up, such as ffmpeg.
     """
-    parent = multiprocessing.parent_process()
-    assert parent is not None
+    os.setsid()
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+
+
+def _die_with_worker(lifeline: Connection) -> None:
+    """Has this process group killed when the worker dies, because the job then goes to another worker.
+
+    The kernel sends a signal when the worker's end of a pipe closes. A thread that waited for that would need the GIL.
+    """
+    descriptor = os.dup(lifeline.fileno())  # it stays open while the process runs its exit handlers
     if sys.platform == "linux":
-        fcntl.fcntl(parent.sentinel, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGKILL)
     else:
         signal.signal(signal.SIGIO, lambda number, frame: os.killpg(0, signal.SIGKILL))
-    fcntl.fcntl(parent.sentinel, fcntl.F_SETOWN, -os.getpid())
-    fcntl.fcntl(parent.sentinel, fcntl.F_SETFL, os.O_ASYNC)
-    if not parent.is_alive():
-        sys.exit(1)
+    fcntl.fcntl(descriptor, fcntl.F_SETOWN, -os.getpid())
+    fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_ASYNC)
+    if lifeline.poll():  # it has closed already
+        os.killpg(0, signal.SIGKILL)

@@ -7,6 +7,7 @@ from typing import Final
 from django.db import close_old_connections, connections
 
 from .child import Child, Limits
+from .child_starter import ChildStarter
 from .errors import TimeLimitExceeded, WorkerLost
 from .runner import Attempt, Outcome
 from .worker import Worker
@@ -27,7 +28,9 @@ def run_in_thread(worker: Worker, queue: str) -> None:
         close_old_connections()
 
 
-def run_in_children(worker: Worker, queue: str, limits: Limits, is_stopping: Callable[[], bool]) -> None:
+def run_in_children(
+    worker: Worker, queue: str, starter: ChildStarter, limits: Limits, is_stopping: Callable[[], bool]
+) -> None:
     """Runs the tasks of a queue in one child process after the other, until the worker stops taking jobs.
 
     It takes no job while a child is starting, because another slot could run that job at once.
@@ -47,7 +50,7 @@ def run_in_children(worker: Worker, queue: str, limits: Limits, is_stopping: Cal
     consumer = worker.consumers[queue]
     failed_start_count = 0
     while not is_stopping():
-        with closing(Child(worker.backend.alias, limits)) as child:
+        with closing(Child(starter.start, limits)) as child:
             try:
                 child.wait_until_ready(is_stopping)
             except WorkerLost as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
 import os
 import time
 from enum import StrEnum
@@ -12,6 +13,9 @@ from typing import Final, NamedTuple
 TICK_TASK: Final = "campaigns.django.shop.tasks.tick"
 TICK_SECONDS: Final = 2
 _FILE: Final = "site.journal"
+
+_WORKER_PID: Final = os.getppid() if multiprocessing.parent_process() else os.getpid()
+"""A spawned child imports this module itself, and a forked one inherits it from the worker."""
 
 
 class Step(StrEnum):
@@ -33,12 +37,12 @@ class Event(NamedTuple):
     task_id: str
     at_ns: int  # by the monotonic clock, which all processes share
     pid: int
-    parent_pid: int
+    worker_pid: int
 
 
 def append(folder: Path, step: Step, task_id: str) -> None:
     """Notes a step of this process. It takes a single write, so the lines of several processes do not mix."""
-    event = Event(step, task_id, time.monotonic_ns(), os.getpid(), os.getppid())
+    event = Event(step, task_id, time.monotonic_ns(), os.getpid(), _WORKER_PID)
     with (folder / _FILE).open("ab", buffering=0) as journal:
         journal.write(json.dumps(event).encode() + b"\n")
 

@@ -138,7 +138,7 @@ def _cause(run: _Run, repeated_ns: int, kills: Sequence[Kill]) -> Cause:
     killed = {kill.pid for kill in kills if kill.at_ns < repeated_ns}
     if run.start.pid in killed:
         return Cause.CHILD_KILLED
-    if run.start.parent_pid in killed:
+    if run.start.worker_pid in killed:
         return Cause.WORKER_KILLED
     return Cause.NONE
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import time
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
@@ -104,9 +105,9 @@ class DjangoWorkload(Workload):
     def children(self, name: str) -> list[psutil.Process]:
         """Returns the processes in which a worker runs its tasks."""
         children = []
-        for child in psutil.Process(self.pid(name)).children():
-            with suppress(psutil.NoSuchProcess):
-                if "--multiprocessing-fork" in child.cmdline():  # the other one is Python's resource tracker
+        for child in psutil.Process(self.pid(name)).children(recursive=True):
+            with suppress(ProcessLookupError):
+                if os.getsid(child.pid) == child.pid:  # unlike the template and Python's resource tracker
                     children.append(child)
         return children
 

@@ -10,7 +10,9 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
+import sys
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -34,6 +36,8 @@ from klamm.testing import Kit, LocalCluster, Program
 
 EXAMPLE = ROOT / "examples" / "django_site"
 CASES = "-m pytest -p klamm.testing.pytest_plugin -p case_fixtures --klamm-brokers 1 --ds more_settings"
+
+needs_fork = pytest.mark.skipif(sys.platform != "linux", reason="workers fork only on Linux")
 
 
 @pytest.fixture(scope="module")
@@ -304,29 +308,172 @@ def test_a_task_can_start_and_end_processes(klamm: Kit, site: Site, checks: None
     assert f"children ended with {{-{signal.SIGTERM:d}}}, start method None" in output
 
 
-def test_a_task_and_its_processes_end_when_the_worker_is_killed(klamm: Kit, site: Site, checks: None) -> None:
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_all_processes_end_when_the_worker_is_killed(klamm: Kit, site: Site, checks: None, method: str) -> None:
     klamm.queue("default")
     seed(klamm, "checks.tasks.hang", [])
-    command = [site.python, "manage.py", "klamm_worker"]
+    command = [site.python, "manage.py", "klamm_worker", "--processes=2", f"--start-method={method}"]
     # The kit would kill the children too.
     with subprocess.Popen(command, cwd=site.folder, stdout=subprocess.PIPE, text=True) as parent:
         try:
             assert parent.stdout is not None
             child, helper = re.findall(r"\d+", next(line for line in parent.stdout if "hangs" in line))
+            descendants = [process.pid for process in psutil.Process(parent.pid).children(recursive=True)]
         finally:
             parent.kill()
-    klamm.wait_until(lambda: is_gone(child) and is_gone(helper))
+    klamm.wait_until(lambda: all(is_gone(pid) for pid in (child, helper, *descendants)))
+
+
+def run_in_three_children(klamm: Kit, site: Site, resource: str, options: str = "") -> str:
+    """Runs a worker whose site has opened one of checks/resources.py, which three children use. Returns its output."""
+    queue = klamm.queue("default", attempts=1)
+    with (site.folder / "mails" / "tasks.py").open("a", encoding="utf-8") as tasks:
+        tasks.write(f"from checks import resources\nresources.load(resources.{resource})\n")
+    seed(klamm, "checks.resources.use", [], [], [])
+    worker = site.start(klamm, f"manage.py klamm_worker default --burst --max-tasks 1 {options}")
+    assert worker.wait(timeout_s=WAIT_S) == 0
+    assert not queue.dead_letters()
+    assert len(set(re.findall(r"used in (\d+)", worker.output))) == 3
+    assert "Traceback" not in worker.output
+    return worker.output
+
+
+@needs_fork
+@pytest.mark.parametrize("resource", ["temporary_folder", "harmless_sockets", "closed_producer"])
+def test_children_share_the_loaded_site(klamm: Kit, site: Site, checks: None, resource: str) -> None:
+    assert run_in_three_children(klamm, site, resource).count("site loaded") == 1
+
+
+@needs_fork
+def test_a_connected_cache_is_closed_before_the_fork(
+    klamm: Kit, site: Site, checks: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as cache:
+        monkeypatch.setenv("CACHE_PORT", str(cache.getsockname()[1]))
+        assert run_in_three_children(klamm, site, "redis_pool").count("site loaded") == 1
+
+
+@needs_fork
+def test_children_have_what_main_of_manage_py_has_set_up(klamm: Kit, site: Site, checks: None) -> None:
+    program = """
+if __name__ == "__main__":
+    from django.conf import settings
+    from django.core.management import execute_from_command_line
+    settings.SET_BY_MAIN = True
+    execute_from_command_line()
+"""
+    (site.folder / "manage.py").write_text(program, encoding="utf-8")
+    run_in_three_children(klamm, site, "setting_of_main")
+
+
+@needs_fork
+@pytest.mark.parametrize(
+    ("resource", "reason"),
+    [("open_producer", "gRPC"), ("own_sqlite", "own.sqlite3"), ("own_thread", "mailer")],
+)
+def test_a_worker_says_why_it_spawns(klamm: Kit, site: Site, checks: None, resource: str, reason: str) -> None:
+    output = run_in_three_children(klamm, site, resource)
+    assert output.count("site loaded") >= 4
+    assert output.count(reason) == 1
+
+
+def test_a_worker_spawns_on_macos(klamm: Kit, site: Site, checks: None) -> None:
+    with (site.folder / "settings.py").open("a", encoding="utf-8") as settings:
+        settings.write("import klamm.client.network.fork as fork, types\n")
+        settings.write("fork.sys = types.SimpleNamespace(platform='darwin')\n")
+    output = run_in_three_children(klamm, site, "temporary_folder")
+    assert output.count("site loaded") >= 4
+    assert "Linux" in output
+
+
+@needs_fork
+@pytest.mark.parametrize(
+    ("method", "resource", "is_forked"),
+    [("spawn", "temporary_folder", False), ("fork", "own_sqlite", True), ("fork", "open_producer", False)],
+)
+def test_the_start_method_can_be_chosen(
+    klamm: Kit, site: Site, checks: None, method: str, resource: str, is_forked: bool
+) -> None:
+    output = run_in_three_children(klamm, site, resource, f"--start-method {method}")
+    assert (output.count("site loaded") == 1) == is_forked
+
+
+@needs_fork
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+@pytest.mark.parametrize(
+    ("resource", "is_forked"),
+    [("django_connection", True), ("django_pool", True), ("own_connection", False), ("own_pool", False)],
+)
+def test_no_connection_to_the_database_is_shared(
+    klamm: Kit, site: Site, database: None, resource: str, is_forked: bool
+) -> None:
+    site.run("python manage.py migrate klamm_results")
+    output = run_in_three_children(klamm, site, resource)
+    assert (output.count("site loaded") == 1) == is_forked
+    uses = set(re.findall(r"session (\d+) in (\d+)", output))
+    assert len({session for session, _ in uses}) == len(uses) >= 4
+
+
+@needs_fork
+@pytest.mark.parametrize(("protocol", "is_forked"), [("grpc", False), ("http", True)])
+def test_opentelemetry_exports_the_spans_of_each_child(
+    klamm: Kit, site: Site, checks: None, monkeypatch: pytest.MonkeyPatch, protocol: str, is_forked: bool
+) -> None:
+    port = free_range(1)
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://127.0.0.1:{port}")
+    collector = site.start(klamm, f"span_collector.py {protocol} {port}")
+    collector.wait_for_output("listening")
+    output = run_in_three_children(klamm, site, f"{protocol}_exporter")
+    assert (output.count("site loaded") == 1) == is_forked
+    assert ("gRPC" in output) != is_forked
+    klamm.wait_until(lambda: collector.output.count("span of a child") == 3)
+
+
+@needs_fork
+def test_a_killed_template_harms_no_task(klamm: Kit, site: Site, checks: None) -> None:
+    queue = klamm.queue("default")
+    seed(klamm, "checks.tasks.wait", [0], [1])
+    worker = site.start(klamm, "manage.py klamm_worker --processes 2")
+    klamm.wait_until(lambda: worker.output.count("began") == 2)
+    [template] = psutil.Process(worker.pid).children()
+    template.kill()
+    klamm.wait_until(lambda: is_gone(template.pid))
+
+    os.kill(int(re.findall(r"began 0 in (\d+)", worker.output)[0]), signal.SIGKILL)
+    klamm.wait_until(lambda: worker.output.count("began 0") == 2)
+    (site.folder / "go").touch()
+    queue.wait_drained()
+    assert worker.output.count("began 1") == 1
+    assert "template" in worker.output
+
+    os.kill(worker.pid, signal.SIGKILL)
+    klamm.wait_until(lambda: all(map(is_gone, re.findall(r"began \d in (\d+)", worker.output))))
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_a_task_cannot_touch_the_terminal_of_its_worker(klamm: Kit, site: Site, checks: None, method: str) -> None:
+    klamm.queue("default", attempts=1)
+    seed(klamm, "checks.tasks.use_terminal", [])
+    in_terminal = "import pty, sys; pty.spawn(sys.argv[1:])"
+    worker = [site.python, "manage.py", "klamm_worker", "--burst", "--time-limit=10", f"--start-method={method}"]
+    command = [site.python, "-c", in_terminal, *worker]
+    output = subprocess.check_output(command, cwd=site.folder, stdin=subprocess.DEVNULL, text=True)
+    assert "found a terminal: False" in output
 
 
 @pytest.mark.parametrize(
     ("code", "hint"),
-    [("import a_missing_module", "a_missing_module"), ("import os; os.kill(os.getpid(), 9)", "signal 9")],
+    [
+        ("import a_missing_module", "a_missing_module"),
+        ("import os; os.kill(os.getpid(), 9)", "signal 9"),
+        ("import os, time; os.closerange(3, 100); time.sleep(1); os._exit(7)", "code 7"),
+    ],
 )
 def test_a_worker_exits_if_new_processes_cannot_load_the_site(
     klamm: Kit, site: Site, checks: None, code: str, hint: str
 ) -> None:
     klamm.queue("default")
-    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
+    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1 --start-method spawn")
     seed(klamm, "checks.tasks.wait", [0])
     worker.wait_for_output("began")
     (site.folder / "mails" / "tasks.py").write_text(code, encoding="utf-8")
@@ -336,7 +483,7 @@ def test_a_worker_exits_if_new_processes_cannot_load_the_site(
 
 def test_a_worker_stops_while_a_new_process_hangs(klamm: Kit, site: Site, checks: None) -> None:
     klamm.queue("default")
-    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1")
+    worker = site.start(klamm, "manage.py klamm_worker --max-tasks 1 --start-method spawn")
     seed(klamm, "checks.tasks.wait", [0])
     worker.wait_for_output("began")
     hanging_import = "import time; print('importing', flush=True); time.sleep(600)"

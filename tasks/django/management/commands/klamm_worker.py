@@ -5,7 +5,7 @@ import signal
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ from django.tasks.exceptions import InvalidTaskBackend
 
 from .....client import KafkaError
 from ...child import Limits
+from ...child_starter import ChildStarter
 from ...logs import show_failures_by_default
 from ...results.table_check import refuse_unknown_table
 from ...slots import ChildStartError, run_in_children, run_in_thread
@@ -45,6 +46,12 @@ class Command(BaseCommand):
             "--max-tasks", type=int, metavar="N", help="replace a process after this many tasks; default: never"
         )
         parser.add_argument(
+            "--start-method",
+            choices=("fork", "spawn"),
+            help="spawn: each process loads the site again; fork: they share it, even if it has connections or threads "
+            "of its own; default: fork where that is safe",
+        )
+        parser.add_argument(
             "--threads",
             type=int,
             metavar="N",
@@ -57,9 +64,12 @@ class Command(BaseCommand):
         show_failures_by_default()
         try:
             with handling_stop_signals(self._stop), ExitStack() as stack:
+                starter = None
+                if not options["threads"]:
+                    starter = stack.enter_context(closing(ChildStarter(options["backend"], options["start_method"])))
                 worker = Worker(options["backend"], options["queues"], stack)
                 _check_results(worker)
-                self._work(worker, self._slots(worker, options), is_burst=options["burst"])
+                self._work(worker, self._slots(worker, starter, options), is_burst=options["burst"])
         except (KafkaError, InvalidTaskBackend, ImproperlyConfigured, ChildStartError) as error:
             raise CommandError(error) from error
 
@@ -68,12 +78,14 @@ class Command(BaseCommand):
         if number == signal.SIGINT:
             signal.signal(number, signal.SIG_DFL)  # a second Ctrl-C ends the process at once
 
-    def _slots(self, worker: Worker, options: dict[str, Any]) -> Sequence[Callable[[], None]]:
-        if options["threads"]:
+    def _slots(
+        self, worker: Worker, starter: ChildStarter | None, options: dict[str, Any]
+    ) -> Sequence[Callable[[], None]]:
+        if starter is None:
             return [partial(run_in_thread, worker, queue) for queue in worker.consumers] * int(options["threads"])
         time_limit_s = _TIME_LIMIT_SECONDS if options["time_limit"] is None else options["time_limit"]
         limits = Limits(time_limit_s or math.inf, options["max_tasks"] or math.inf)
-        run = partial(run_in_children, worker, limits=limits, is_stopping=lambda: self._is_stopping)
+        run = partial(run_in_children, worker, starter=starter, limits=limits, is_stopping=lambda: self._is_stopping)
         return [partial(run, queue) for queue in worker.consumers] * int(options["processes"] or 1)
 
     def _work(self, worker: Worker, slots: Sequence[Callable[[], None]], *, is_burst: bool) -> None:
@@ -104,10 +116,11 @@ def _check_options(options: dict[str, Any]) -> None:
             raise CommandError(f"--{name.replace('_', '-')} must be at least 1")
     if options["time_limit"] is not None and not options["time_limit"] >= 0:
         raise CommandError("--time-limit must be a number of seconds, or 0 for no limit")
-    if options["threads"] and (options["time_limit"] or options["max_tasks"] or (options["processes"] or 1) > 1):
+    has_child_option = any(options[name] for name in ("time_limit", "max_tasks", "start_method"))
+    if options["threads"] and (has_child_option or (options["processes"] or 1) > 1):
         raise CommandError(
-            "--threads runs tasks without child processes, so it does not go with --processes, --time-limit or "
-            "--max-tasks. For more processes with threads, start several workers"
+            "--threads runs tasks without child processes, so it does not go with --processes, --time-limit, "
+            "--max-tasks or --start-method. For more processes with threads, start several workers"
         )
 
 

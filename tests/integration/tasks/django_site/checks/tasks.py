@@ -84,6 +84,12 @@ def use_processes():
 
 
 @task
+def use_terminal():
+    done = subprocess.run(["sh", "-c", "stty -echo || stty -echo < /dev/tty"], check=False)
+    note(f"found a terminal: {done.returncode == 0}")
+
+
+@task
 def change_arguments(items, options):
     items.pop()
     options[1, 2] = "a key that JSON does not have"
