@@ -142,6 +142,7 @@ nav:
           - reference/compatibility.md
           - reference/schema-compatibility.md
           - reference/clients-under-faults.md
+          - reference/debezium.md
           - reference/platforms.md
           - reference/builds.md
       - Changelog: repository/CHANGELOG.md

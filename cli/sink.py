@@ -106,7 +106,7 @@ def sink(
         context.call_on_close(partial(signal.signal, number, signal.signal(number, on_signal)))
     done = run(topic, where, until_end=exit_at_end, skip_missing=skip_missing, stop=stop, **options)
     bad = f", {done.bad_records} of them bad" if done.bad_records else ""
-    lost = f" {count_of(done.lost_values, 'large value')} could not be restored." if done.lost_values else ""
+    lost = f" {count_of(done.lost_values, 'value')} became null." if done.lost_values else ""
     say(f"Wrote {count_of(done.records, 'record')} to {done.table}{bad}.{lost}")
 
 

@@ -15,6 +15,7 @@ from ..schemas.wire_format import SchemaId
 from .formats import BadRecordsError
 from .formats.json_reader import JsonReader
 from .formats.plain_json import PlainJson, infer
+from .formats.times_of_day import check_times
 from .framing import Group, by_connect_schema, by_message, by_schema
 from .subject import Subject
 from .versions import Column, Version
@@ -99,6 +100,25 @@ class Contents:
     def blank_names(self) -> Collection[str]:
         """The fields of plain JSON that have no column because they had no value."""
         return () if self._inferred is None else self._inferred.blank_names
+
+    @property
+    def is_limited(self) -> bool:
+        """True if a field of plain JSON has no column because there are too many."""
+        return self._inferred is not None and self._inferred.is_limited
+
+    def writers_in(self, raw: pa.RecordBatch) -> list[Writer]:
+        """Returns the writers of these records."""
+        return [writer for _, writer, group in self._groups(raw) if isinstance(writer, Writer) and len(group.rows)]
+
+    def field_names_in(self, name: str) -> list[set[str]]:
+        """Returns the names of the fields within a struct, for each schema that has it. Plain JSON has no schema."""
+        return [
+            {field.name for field in column.children if writer in field.sources}
+            for column in self.union.children
+            if column.name == name and column.children
+            for writer in column.sources
+            if writer != _INFERRED
+        ]
 
     # --- learning the columns ----------------------------------------------------------------------------------------
 
@@ -303,6 +323,7 @@ class Contents:
             reader.select(self._selected)
         try:
             values = reader.decode(data)
+            check_times(values, allows_loss=self._part == "value")  # two keys must not become one
             if not self._has_fields(values.type):
                 is_tombstone = values.is_null() if isinstance(writer.schema, ConnectSchema) else None
                 values = pa.StructArray.from_arrays([values], [self._part], mask=is_tombstone)

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any, Final, Literal, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..schemas.registry_client import RegistryClient
-from ..schemas.schema import InvalidRecordError, InvalidSchemaError
+from ..schemas.schema import InvalidRecordError
 from ..schemas.wire_format import header_name
 from .contents import Contents, Problems, is_text
+from .formats.times_of_day import LostTimes, without_invalid_times
 from .framing import last_header
 from .raw import OWN, RAW
-from .sources import with_source
+from .sources import with_free_names, with_source
 from .subject import Subject
 from .writers import given_writer
 
@@ -49,6 +51,7 @@ class Decoded(NamedTuple):
     rows: pa.RecordBatch
     keys: pa.StructArray | None
     """The decoded keys, with one field for each column. None if keys stay bytes."""
+    lost_times: LostTimes
 
 
 class Decoder:
@@ -59,7 +62,7 @@ class Decoder:
     :param known: for a decoder that fills a table with the sample. JSON is read with the table's types.
     :param earlier: a decoder with the same topic and options, so that no schema is fetched again
     :raises RegistryError: the registry does not answer; the methods raise it too
-    :raises InvalidSchemaError: `schema` cannot be used, or a field has the name of a column such as `_offset`
+    :raises InvalidSchemaError: `schema` cannot be used
     """
 
     def __init__(
@@ -98,7 +101,10 @@ class Decoder:
         )
         has_schema = schema is not None or any(writer.is_registered for writer in self.value.writers)
         self.keeps_text = known is not None and known.has_text and not has_schema
-        self.schema = pa.schema([*self.value.type, *self._own_fields()])
+        own_fields = self._own_fields()
+        self.fields = with_free_names(list(self.value.type), {field.name for field in own_fields})
+        """The columns for the value."""
+        self.schema = pa.schema([*self.fields, *own_fields])
         self.width = _leaf_count(pa.struct(self.schema))
         self._listed_width = _listed_leaf_count(self.value.type)
 
@@ -106,10 +112,6 @@ class Decoder:
         own = {name: pa.field(self.prefix + name, arrow_type) for name, arrow_type in OWN.items()}
         for field in self.key.type:  # several, if the versions cannot be united
             own[field.name] = with_source(field.with_name(self.prefix + field.name), f"{self.prefix}key")
-        if taken := {field.name for field in own.values()} & {*self.value.type.names}:
-            raise InvalidSchemaError(
-                f"{self.topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'"
-            )
         return list(own.values())
 
     def count_within_limit(self, raw: pa.RecordBatch) -> int:
@@ -147,17 +149,19 @@ class Decoder:
         own["error"] = messages
         own["value"] = raw["_value"]
         fields = []
+        lost_times: LostTimes = Counter()
         if values is not None:  # a row has either its fields or its bytes
             has_bytes = pc.or_(messages.is_valid(), is_kept_text)
             own["deleted"] = pc.or_(own["deleted"], pc.and_not(values.is_null(), has_bytes))
             if key_problems:
                 values = pc.if_else(messages.is_null(), values, None)
+            values, lost_times = without_invalid_times(values)
             fields = values.flatten()
             no_bytes = pa.nulls(len(raw), pa.binary())
             own["value"] = pc.if_else(has_bytes, raw["_value"], None) if has_bytes.true_count else no_bytes
         if keys is not None:
             own.update(zip(keys.type.names, keys.flatten(), strict=True))
-        return Decoded(pa.RecordBatch.from_arrays([*fields, *own.values()], schema=self.schema), keys)
+        return Decoded(pa.RecordBatch.from_arrays([*fields, *own.values()], schema=self.schema), keys, lost_times)
 
     def _decode_values(self, raw: pa.RecordBatch, on_error: OnError) -> tuple[pa.Array | None, Problems]:
         is_too_large = pc.greater(self._cells(raw), CELLS_MAX)

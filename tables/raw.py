@@ -20,6 +20,8 @@ OWN: Final = {
     "value": pa.binary(),
 }
 """The columns that follow the fields of the value, without their prefix. A decoded key has its own type."""
+ICEBERG_NAMES: Final = {"_partition": "_topic_partition", "_deleted": "_tombstone"}
+"""Iceberg reserves two of those names, so the table of a sink has these instead."""
 RAW: Final = pa.schema({f"_{name}": arrow_type for name, arrow_type in OWN.items() if name not in ("deleted", "error")})
 """Undecoded records. A record without a timestamp has null, and one without headers has an empty list."""
 

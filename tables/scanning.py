@@ -11,14 +11,17 @@ from functools import partial
 from typing import Any, Final, Unpack
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
 from ..proto.restores import Restore, common_end
 from .changes.latest import Latest, Records
-from .changes.reader import ChangeReader, are_envelopes
+from .changes.reader import ChangeReader, are_envelopes, has_text_rows
+from .column_warnings import ColumnWarnings
 from .connection import Connection, ConnectionArguments
+from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, Decoder, OnError, seem_to_name_schemas
 from .formats.json_types import EXTRA
 from .interfaces import RecordSource
@@ -29,6 +32,8 @@ from .source import Ranges, length_of, read_ranges
 from .sources import source_of
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
+_SMALL_RANGE_SAMPLES: Final = 10
+"""A range of JSON that is at most this many times as long as its sample is read completely."""
 
 
 def scan(
@@ -68,11 +73,12 @@ def scan(
     :param on_error: "keep" makes a bad record a row with `_error` and `_value`, instead of an `InvalidRecordError`
     :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`
     :param timezone: such as "UTC", for JSON times that should have a zone and lack it; otherwise their records are bad
-    :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use
+    :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use.
+        If a range of JSON has at most ten times as many, all of them do
     :param progress: show a bar while it is read in a terminal or a notebook
     :raises KafkaError: the brokers do not answer, or the topic or a partition does not exist
     :raises RegistryError: the registry does not answer
-    :raises ValueError: an argument is not valid, or a field has the name of a column such as `_offset`
+    :raises ValueError: an argument is not valid
     """
     wanted = offset if isinstance(offset, RecordRange) else parse_offset_range(str(offset), time.time_ns() // 10**6)
     if raw and schema is not None:
@@ -95,13 +101,17 @@ def scan(
     if registry is None and schema is None and seem_to_name_schemas(sample):
         logging.getLogger(__name__).warning(NO_REGISTRY, topic)
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, timezone=timezone, sample=sample)
-    reader = ChangeReader(decoder, has_envelopes=latest and are_envelopes(decoder, sample), unwrap=unwrap)
+    has_envelopes = latest and are_envelopes(decoder, sample)
+    reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap and not has_text_rows(decoder))
     rows = _Rows(reader, on_error, names_of_columns)
     return Scan(topic, ranges, link, rows, topic_id, restores, ranges if latest else None, progress)
 
 
 def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
-    """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
+    """Reads both ends of each range, and the rest too if that is a small amount of JSON.
+
+    Not every offset has a value, so it reads more until it finds one.
+    """
     end_count = 2 * sum(start < end for start, end in ranges.values())
     length = max(1, size // max(1, end_count))
     with link.source(max_partition_fetch_bytes=1 << 16, max_poll_records=1000) as source:
@@ -112,12 +122,23 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch:
                 head_end = min(start + length, end)
                 heads[partition] = (start, head_end)
                 tails[partition] = (max(head_end, end - length), end)
-            table = pa.Table.from_batches([*_read_limited(source, heads), *_read_limited(source, tails)], RAW)
+            first = list(_read_limited(source, heads))
+            last = list(_read_limited(source, tails))
+            table = pa.Table.from_batches([*first, *last], RAW)
             has_value = table["_value"].null_count < len(table)
             has_read_all = length_of(heads) + length_of(tails) == length_of(ranges)
             if has_value or has_read_all:
-                return pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *table.to_batches()])
+                break
             length *= 8
+        if not has_read_all and _is_small_json(table, length_of(ranges), size):
+            first += _read_limited(source, {name: (heads[name][1], tails[name][0]) for name in ranges})
+    return pa.concat_batches([pa.RecordBatch.from_pylist([], RAW), *first, *last])
+
+
+def _is_small_json(ends: pa.Table, range_length: int, sample_size: int) -> bool:
+    estimated_bytes = ends.nbytes * range_length // len(ends)
+    is_small = range_length <= _SMALL_RANGE_SAMPLES * sample_size and estimated_bytes <= _SAMPLE_BYTES_MAX
+    return bool(is_small and pc.any(pc.match_substring_regex(ends["_value"], JSON_OBJECT)).as_py())
 
 
 def _read_limited(source: RecordSource, ranges: Ranges) -> Iterator[pa.RecordBatch]:
@@ -134,8 +155,8 @@ def _read_limited(source: RecordSource, ranges: Ranges) -> Iterator[pa.RecordBat
 class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
-    Reading raises `InvalidRecordError` for a bad record, and `OffsetOutOfRangeError` if records were deleted
-    since, or lost in a restore.
+    Reading raises `InvalidRecordError` for a bad record, or with `latest` if a database's primary key has changed.
+    It raises `OffsetOutOfRangeError` if records were deleted since, or lost in a restore.
 
     Example:
 
@@ -229,16 +250,21 @@ class _Rows:
         self._reader = reader
         self._on_error: OnError = on_error
         self.schema = reader.schema if columns is None else self._schema_with(columns)
+        chosen_names = set(self.schema.names)
+        fields = [field for field in reader.fields if field.name in chosen_names]
         if columns is not None and EXTRA.name not in columns:
-            reader.select([source_of(column) for column in self.schema])
+            reader.select([source_of(field) for field in fields])
+        self._warnings = ColumnWarnings(reader.decoder.topic)
+        self._warnings.check_types(fields)
 
     def _schema_with(self, names: list[str]) -> pa.Schema:
         prefix = self._reader.decoder.prefix
         if self._on_error == "keep":  # otherwise a bad record would look like a row of nulls
             names = [*names, f"{prefix}error", f"{prefix}value"]
         chosen: dict[str, pa.Field] = {}
+        own_columns = list(self._reader.schema)[len(self._reader.fields) :]
         for name in names:
-            if not (columns := columns_named(name, self._reader.schema)):
+            if not (columns := columns_named(name, own_columns) or columns_named(name, self._reader.fields)):
                 known_names = ", ".join(self._reader.schema.names)
                 raise ValueError(f"columns: the sample of the topic has no values for {name!r}; it has {known_names}")
             chosen |= {column.name: column for column in columns}
@@ -256,7 +282,11 @@ class _Rows:
         latest = None if read_all is None else Latest(self._reader, read_all)
         for raw in batches:
             if latest is None:
-                yield self._reader.decoder.decode(raw, self._on_error).rows.select(self.schema.names)
+                decoded = self._reader.decoder.decode(raw, self._on_error)
+                self._warnings.warn_of_lost_times(self._reader.by_column(decoded.lost_times))
+                rows = pa.table(decoded.rows)
             else:
-                rows = latest.rows_in(raw, self._on_error).select(self.schema.names)
-                yield from filter(len, rows.to_batches())
+                rows = latest.rows_in(raw, self._on_error)
+            rows = rows.select(self.schema.names)
+            self._warnings.check_extra(rows, is_limited=self._reader.decoder.value.is_limited)
+            yield from filter(len, rows.to_batches())

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
 import pyarrow as pa
 
+FIELD_SUFFIX: Final = "_field"
+"""For a field with the name of a column such as `_offset`."""
 _COMMENT: Final = b"doc"
 _NOTE: Final = re.compile(rb'From the field (".*")\.')
 
@@ -30,3 +33,15 @@ def with_source(column: pa.Field, source: str) -> pa.Field:
     if source != column.name:
         metadata[_COMMENT] = f"From the field {json.dumps(source)}.".encode()
     return pa.field(column.name, column.type, column.nullable, metadata or None)
+
+
+def with_free_names(columns: Sequence[pa.Field], reserved: Collection[str]) -> list[pa.Field]:
+    """Returns the columns, with a suffix for each one that has a reserved name."""
+    taken = {*reserved, *(column.name for column in columns)}
+    renamed = []
+    for column in columns:
+        name = column.name
+        while column.name in reserved and name in taken:
+            name += FIELD_SUFFIX
+        renamed.append(column if name == column.name else with_source(column.with_name(name), source_of(column)))
+    return renamed

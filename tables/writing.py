@@ -28,13 +28,16 @@ from .contents import JSON_OBJECT
 from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
 from .formats.casts import family, taken
+from .formats.json_types import EXTRA
 from .formats.unknown_fields import UNKNOWN, split_unknown
 from .interfaces import RecordProducer
-from .raw import OWN, RAW
+from .raw import ICEBERG_NAMES, OWN, RAW
 from .scanning import scan
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
+_LEFTOVERS: Final = {UNKNOWN: "binary", EXTRA.name: "string"}
+"""The columns in which a scan keeps the fields that have no column, with the families of their types."""
 _PRODUCER: Final[dict[str, Any]] = {
     **FOR_ANY_RECORD,
     "linger_ms": 100,
@@ -199,11 +202,16 @@ class _Records:
         message: str | None,
         prefix: str,
     ) -> None:
-        self._own = {name: prefix + name for name in OWN if prefix + name in schema.names}
+        is_from_sink = "_offset" in schema.names and "_partition" not in schema.names and "_deleted" not in schema.names
+        renamed = ICEBERG_NAMES if is_from_sink else {}
+        own_columns = {name: renamed.get(prefix + name, prefix + name) for name in OWN}
+        self._own = {name: column for name, column in own_columns.items() if column in schema.names}
         for name in ("timestamp", "headers", "deleted", "value"):
             wanted = family(OWN[name])
-            if name in self._own and not family(schema.field(prefix + name).type).endswith((wanted, "null")):
-                raise ValueError(f"{prefix}{name} must be of the type {wanted}; to write it as a field, change prefix")
+            if name in self._own and not family(schema.field(self._own[name]).type).endswith((wanted, "null")):
+                raise ValueError(
+                    f"{self._own[name]} must be of the type {wanted}; to write it as a field, change prefix"
+                )
         self._fields = [
             name for name in schema.names if name not in self._own.values() and not name.startswith("__index_level_")
         ]
@@ -277,8 +285,9 @@ class _Encoder:
         self.columns: Columns | None = None  # None: bytes stay as they are, and all else becomes text
         if pa.types.is_null(arrow_type):
             return
-        known, _ = split_unknown(pa.nulls(0, arrow_type))
-        arrow_type = known.type  # the column for unknown Protobuf fields is never a field of a new schema
+        for name, kind in _LEFTOVERS.items():  # they are never fields of a new schema
+            known, _ = split_unknown(pa.nulls(0, arrow_type), name, kind)
+            arrow_type = known.type
         if registry is None:
             if format not in (None, "json"):
                 raise InvalidSchemaError(f"the format {format} needs a schema registry; pass registry_url")
@@ -315,8 +324,9 @@ class _Encoder:
             return [
                 value if value is None or type(value) is bytes else str(value).encode() for value in values.to_pylist()
             ]
-        if UNKNOWN not in getattr(self.columns.type, "names", ()):
-            values = self._without_unknown(values, absent, first)
+        for name in _LEFTOVERS:
+            if name not in getattr(self.columns.type, "names", ()):
+                values = self._without_leftovers(values, name, absent, first)
         if getattr(values.type, "names", ()) == ["value"] and not pa.types.is_struct(self.columns.type):
             values = values.field(0)  # as a scan gives it for a schema without fields, such as "string"
         if not absent.true_count:
@@ -325,12 +335,12 @@ class _Encoder:
         encoded = iter(self._encoded(self.columns, taken(values, present), pc.add(present, first).to_pylist()))
         return [None if is_absent else next(encoded) for is_absent in absent.to_pylist()]
 
-    def _without_unknown(self, values: pa.Array, absent: pa.Array, first: int) -> pa.Array:
-        """Removes the column for unknown Protobuf fields, which other formats cannot hold, unless it has any."""
-        known, unknown = split_unknown(values)
+    def _without_leftovers(self, values: pa.Array, name: str, absent: pa.Array, first: int) -> pa.Array:
+        """Removes one of `_LEFTOVERS`, or raises an `InvalidRecordError` if it has a value."""
+        known, unknown = split_unknown(values, name, _LEFTOVERS[name])
         row = pc.index(pc.and_not(unknown.is_valid(), absent), True).as_py()
         if row >= 0:
-            problem = f"{UNKNOWN} has Protobuf fields, which this format cannot hold; drop that column"
+            problem = f"{name} has fields that this schema cannot hold; drop or rename that column"
             raise InvalidRecordError(f"the {self.part} of row {first + row} does not fit: {problem}")
         return known
 

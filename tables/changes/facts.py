@@ -6,6 +6,7 @@ After a restore, a stored row and a new record can have the same offset. The row
 
 from __future__ import annotations
 
+import logging
 from typing import Any, Final
 
 import pyarrow as pa
@@ -23,6 +24,10 @@ FACTS: Final = pa.schema(
         "has_new_key": pa.bool_(),  # a delete whose row lives on under another key
         "old_key": pa.large_binary(),  # for the record that creates the row again: the id of the key that it had
     }
+)
+_OVERWRITTEN_ADVICE: Final = (
+    "%d rows of %s may be missing, because another row took their key while they still had it, as a deferrable primary "
+    "key allows. One of them is from partition %d, offset %d. Take a new snapshot."
 )
 
 
@@ -77,3 +82,30 @@ def surviving(facts: pa.Table) -> pa.Array:
     last = facts.take(last_rows)
     is_gone = pc.or_(last["is_delete"].combine_chunks(), is_truncated(last, facts.filter(facts["is_truncate"])))
     return last_rows.filter(pc.invert(is_gone))
+
+
+def overwritten(facts: pa.Table) -> pa.Table:
+    """Returns the facts of the rows whose next record gives their key to another row.
+
+    With a deferrable key, `SET id = id + 1` does that. The delete that is meant for the first row then ends the second.
+    """
+    new_keys = facts["key"].filter(facts["old_key"].is_valid()).drop_null()
+    if not len(new_keys):
+        return facts.schema.empty_table()
+    order = [(name, "ascending") for name in ("key", "partition", "offset")]
+    history = facts.filter(pc.is_in(facts["key"], new_keys)).sort_by(order)
+    earlier = history[:-1]
+    later = history[1:]
+    has_same_key = pc.and_(pc.equal(earlier["key"], later["key"]), pc.equal(earlier["partition"], later["partition"]))
+    is_taken = pc.and_(has_same_key, pc.and_not(later["old_key"].is_valid(), earlier["is_delete"]))
+    is_repeated = pc.less_equal(later["lsn"], earlier["lsn"]).fill_null(False)  # as after a crash of Debezium
+    return earlier.filter(pc.and_not(is_taken, is_repeated))
+
+
+def warn_of_overwritten(rows: pa.Table, facts: pa.Table, name: str) -> None:
+    """Warns of the result of `overwritten`, except for the rows that a truncate among `facts` has removed anyway."""
+    if len(rows):
+        rows = rows.filter(pc.invert(is_truncated(rows, facts.filter(facts["is_truncate"]))))
+    if len(rows):
+        (first,) = rows[:1].to_pylist()
+        logging.getLogger(__name__).warning(_OVERWRITTEN_ADVICE, len(rows), name, first["partition"], first["offset"])

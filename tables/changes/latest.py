@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...schemas.schema import InvalidRecordError
+from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
-from .facts import FACTS, last_in_each_partition, surviving
-from .placeholders import LOST_ADVICE, filled
+from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_overwritten
+from .key_fields import changed_key_problem
+from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
 
 Records = Callable[[], Iterator[pa.RecordBatch]]
@@ -22,12 +24,16 @@ class Latest:
     """Finds the last record of each key. It holds all keys, and the rows that have placeholders with their past.
 
     :param read_all: reads the whole range. It is called a second time if a last record has a placeholder.
+    :raises InvalidRecordError: the primary key of a database's table has changed within the range
     """
 
     def __init__(self, reader: ChangeReader, read_all: Records) -> None:
         self._reader = reader
+        self._warnings = ColumnWarnings(reader.decoder.topic)
+        self._key_fields: list[str] = []
         self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
         facts = self._last_facts(read_all)
+        self._warnings.warn_of_altered(reader.altered_columns())
         last = facts.take(surviving(facts))
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
@@ -39,17 +45,33 @@ class Latest:
         """Returns the facts of the truncates, and of each key's last record in each partition."""
         kept = FACTS.append(pa.field("has_placeholder", pa.bool_())).empty_table()
         rows_max = 0
+        overwritten_rows = []
         for raw in read_all():
-            rows, facts = self._reader.read(raw)
+            rows, facts, _ = self._reader.read(raw)
+            self._check_keys(raw, rows)
             has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():
                 self._old_keys[move["key"]].add(move["old_key"])
 
             kept = pa.concat_tables([kept, facts.append_column("has_placeholder", has_placeholder)])
             if len(kept) > rows_max:
+                overwritten_rows.append(overwritten(kept))
                 kept = pa.concat_tables([kept.filter(kept["is_truncate"]), kept.take(last_in_each_partition(kept))])
                 rows_max = 2 * len(kept)
+        overwritten_rows.append(overwritten(kept))
+        warn_of_overwritten(pa.concat_tables(overwritten_rows), kept, self._reader.decoder.topic)
         return kept
+
+    def _check_keys(self, raw: pa.RecordBatch, rows: pa.Table) -> None:
+        """Refuses envelopes whose keys have different fields. Other topics may mix keys on purpose."""
+        if len(self._key_fields) > 1:  # it has already warned
+            return
+        self._key_fields = list(dict.fromkeys(self._key_fields + self._reader.key_fields(raw, rows)))
+        if len(self._key_fields) > 1:
+            problem = changed_key_problem(self._reader.decoder.topic, self._key_fields)
+            if self._reader.has_envelopes:
+                raise InvalidRecordError(problem)
+            self._warnings.warn("Going on although %s", problem)
 
     def _fill(self, read_all: Records, unfilled: pa.Table) -> pa.Table:
         """Returns the rows for these facts, with the values that their placeholders stand for."""
@@ -57,7 +79,7 @@ class Latest:
         row_tables = []
         fact_tables = []
         for raw in read_all():
-            rows, facts = self._reader.read(raw)
+            rows, facts, _ = self._reader.read(raw)
             is_needed = pc.and_(pc.is_in(facts["key"], keys), rows[f"{self._reader.decoder.prefix}error"].is_null())
             row_tables.append(rows.filter(is_needed))
             fact_tables.append(facts.filter(is_needed))
@@ -66,10 +88,9 @@ class Latest:
 
         has_new_key = facts["has_new_key"].combine_chunks()
         missing = {name: pc.or_(mask, has_new_key) for name, mask in self._reader.placeholders_in(rows).items()}
-        rows, lost_counts = filled(rows, facts, missing)
         wanted = pc.index_in(_places(unfilled), _places(facts))
-        if lost_count := pc.sum(lost_counts.take(wanted)).as_py():
-            logging.getLogger(__name__).warning(LOST_ADVICE, lost_count, self._reader.decoder.topic)
+        rows, lost_counts = filled(rows, facts, missing, wanted)
+        warn_of_lost(lost_counts, self._reader.decoder.topic)
         return rows.take(wanted).combine_chunks()
 
     def _with_old_keys(self, keys: list[bytes]) -> list[bytes]:
@@ -87,7 +108,8 @@ class Latest:
         :raises InvalidRecordError: one of them is bad, and `on_error` is "raise"
         """
         raw = raw.filter(pc.or_(self._is_last(raw), raw["_key"].is_null()))
-        rows, facts = self._reader.read(raw)
+        rows, facts, lost_times = self._reader.read(raw)
+        self._warnings.warn_of_lost_times(lost_times)
         problems = rows[f"{self._reader.decoder.prefix}error"]
         if on_error == "raise" and problems.null_count < len(problems):
             bad_row = pc.index(problems.is_valid(), True).as_py()

@@ -10,9 +10,10 @@ import base64
 import hashlib
 import heapq
 import json
+import logging
 import re
 import uuid
-from collections import defaultdict
+from collections import Counter, defaultdict
 from itertools import pairwise
 from typing import Any, Final
 
@@ -21,8 +22,9 @@ import pyarrow.compute as pc
 
 from ..formats.casts import family
 
-LOST_ADVICE: Final = (
-    "%d large values of %s are null, because the records that had them are gone. "
+_LOST_ADVICE: Final = (
+    "%d large values of %r in %s are null, because the records that had them are gone, or had another name or type "
+    "for that column. A new snapshot repairs them. "
     "With ALTER TABLE ... REPLICA IDENTITY FULL, PostgreSQL sends them with each update."
 )
 _TEXT: Final = "__debezium_unavailable_value"
@@ -88,15 +90,18 @@ def _are_lists_of_one(lists: pa.Array, text_of: Any) -> pa.Array:
     return pc.is_in(pa.arange(0, len(lists)), pc.indices_nonzero(single.is_valid()).cast(pa.int64()).filter(is_match))
 
 
-def filled(rows: pa.Table, facts: pa.Table, missing: dict[str, pa.Array]) -> tuple[pa.Table, pa.Array]:
-    """Returns the rows with the values that are missing, and for each row how many of them are lost, and so null.
+def filled(
+    rows: pa.Table, facts: pa.Table, missing: dict[str, pa.Array], kept: pa.Array
+) -> tuple[pa.Table, Counter[str]]:
+    """Returns the rows with the values that are missing, and for each column how many of them are lost, and so null.
 
     :param facts: those of the rows, which must include the earlier records of their keys and of their old keys
     :param missing: which values are missing, by column
+    :param kept: the numbers of the rows whose lost values count
     """
     all_rows = pa.arange(0, len(rows))
     earlier = pa.array(_earlier_rows(facts), pa.int64())
-    lost_counts = pa.repeat(0, len(rows))
+    lost_counts: Counter[str] = Counter()
     for name, is_missing in missing.items():
         origins = pc.if_else(is_missing, earlier, all_rows)
         for _ in range(len(rows).bit_length()):  # each round doubles how far back an origin can be
@@ -104,8 +109,17 @@ def filled(rows: pa.Table, facts: pa.Table, missing: dict[str, pa.Array]) -> tup
         is_lost = is_missing.take(origins).fill_null(True)
         values = rows[name].take(pc.if_else(is_lost, None, origins))
         rows = rows.set_column(rows.schema.get_field_index(name), rows.field(name), values)
-        lost_counts = pc.add(lost_counts, is_lost.cast(pa.int64()))
+        # A placeholder never stands for null. The earlier row has that if the column was renamed since.
+        is_null = pc.and_(is_missing, values.is_null().combine_chunks())
+        if lost_count := is_null.take(kept).true_count:
+            lost_counts[name] = lost_count
     return rows, lost_counts
+
+
+def warn_of_lost(lost_counts: Counter[str], name: str) -> None:
+    """Warns of the values that `filled` has not found for the topic or table of this name."""
+    for column, count in lost_counts.items():
+        logging.getLogger(__name__).warning(_LOST_ADVICE, count, column, name)
 
 
 def _earlier_rows(facts: pa.Table) -> list[int | None]:

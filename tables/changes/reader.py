@@ -5,6 +5,7 @@ Source: "Data change events" in the documentation of Debezium's connector for Po
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from functools import reduce
 from typing import Final, NamedTuple
@@ -12,14 +13,15 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...schemas.schema import InvalidSchemaError
 from ..decoding import Decoder
 from ..formats.json_types import EXTRA, is_json_text
 from ..formats.json_values import dump, parse
 from ..formats.plain_json import ENVELOPE_FIELDS
+from ..formats.times_of_day import LostTimes
 from ..framing import last_header
-from ..sources import source_of
+from ..sources import source_of, with_free_names
 from .facts import new_facts
+from .key_fields import key_fields
 from .keys import id_in_header, key_ids
 from .placeholders import has_placeholder_in_json, placeholders_in
 
@@ -27,7 +29,8 @@ NO_KEY: Final = "the change has no key; give the database's table a primary key,
 _OLD_KEY_HEADER: Final = "__debezium.oldkey"
 _NEW_KEY_HEADER: Final = "__debezium.newkey"
 _DELETE_MARK: Final = "__deleted"
-"""A flattened delete is a row with this field if `delete.tombstone.handling.mode` is `rewrite`."""
+"""A flattened delete is a row with this field if `delete.tombstone.handling.mode` is `rewrite`. It is a boolean
+for MongoDB, and otherwise a text."""
 _NO_ROW: Final = "the change has no row in its field after; to keep envelopes, pass unwrap=False or --no-unwrap"
 _EXTRA_NOT_CHOSEN: Final = f"a chosen value goes into {EXTRA.name}; add that to the columns"
 _PLACEHOLDER_IN_EXTRA: Final = (
@@ -43,6 +46,8 @@ class Changes(NamedTuple):
     rows: pa.Table
     facts: pa.Table
     """With the schema `FACTS`."""
+    lost_times: Counter[str]
+    """How many times have become null, by column."""
 
 
 def are_envelopes(decoder: Decoder, sample: pa.RecordBatch) -> bool:
@@ -55,6 +60,12 @@ def are_envelopes(decoder: Decoder, sample: pa.RecordBatch) -> bool:
     return bool(2 * is_event(pa.table(rows)).true_count >= has_value.true_count)
 
 
+def has_text_rows(decoder: Decoder) -> bool:
+    """Returns True if the `after` of envelopes is a text, as in those of MongoDB. They cannot be unwrapped."""
+    has_text = _column_for(decoder.value.type, "after", pa.types.is_string) is not None
+    return has_text and _column_for(decoder.value.type, "after", pa.types.is_struct) is None
+
+
 def is_event(rows: pa.Table) -> pa.Array:
     """Returns true for each decoded row that has one of Debezium's operations."""
     return pc.is_in(_field(rows.to_struct_array().combine_chunks(), "op", pa.string()), _OPERATIONS)
@@ -65,30 +76,25 @@ class ChangeReader:
 
     :param has_envelopes: the values are events of Debezium
     :param unwrap: the columns of such an event are those of its `after`
-    :raises InvalidSchemaError: one of those has the name of a column such as `_offset`
     """
 
     def __init__(self, decoder: Decoder, *, has_envelopes: bool, unwrap: bool) -> None:
         self.decoder = decoder
         self.has_envelopes = has_envelopes
-        self._unwraps = has_envelopes and unwrap
+        self.unwraps = has_envelopes and unwrap
         self._selected: Collection[str] | None = None
         extras = [field for field in decoder.value.type if source_of(field) == EXTRA.name and is_json_text(field)]
         self._extra = extras[0].name if extras else None
         self._own = list(decoder.schema)[decoder.value.type.num_fields :]
-        self.fields: list[pa.Field] = self._unwrapped_fields() if self._unwraps else list(decoder.value.type)
+        self.fields: list[pa.Field] = self._unwrapped_fields() if self.unwraps else decoder.fields
         """The columns for the value."""
         self.schema = pa.schema([*self.fields, *self._own])
-        if taken := {field.name for field in self.fields} & {field.name for field in self._own}:
-            raise InvalidSchemaError(
-                f"{decoder.topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'"
-            )
 
     def _unwrapped_fields(self) -> list[pa.Field]:
         after = _column_for(self.decoder.value.type, "after", pa.types.is_struct)
         fields = [] if after is None else list(after.type)
         has_extra = self._extra is not None and EXTRA.name not in {field.name for field in fields}
-        return [*fields, *[EXTRA] * has_extra]
+        return with_free_names([*fields, *[EXTRA] * has_extra], {field.name for field in self._own})
 
     def select(self, names: Collection[str]) -> None:
         """Says that only these fields are needed. The others may then be null."""
@@ -99,11 +105,13 @@ class ChangeReader:
     def read(self, raw: pa.RecordBatch) -> Changes:
         """Returns the changes that these records make."""
         prefix = self.decoder.prefix
-        rows, keys = self.decoder.decode(raw, "keep")
+        rows, keys, lost_times = self.decoder.decode(raw, "keep")
         values = rows.to_struct_array()
         operations = pa.nulls(len(raw), pa.string())
         lsns = pa.nulls(len(raw), pa.int64())
-        is_marked = pc.equal(_field(values, _DELETE_MARK, pa.string()), "true")
+        is_marked = pc.coalesce(
+            pc.equal(_field(values, _DELETE_MARK, pa.string()), "true"), _field(values, _DELETE_MARK, pa.bool_())
+        )
         if self.has_envelopes:
             operations = _field(values, "op", pa.string())
             is_marked = pc.equal(operations, "d")
@@ -131,7 +139,35 @@ class ChangeReader:
             has_new_key=pc.and_(ends_row, last_header(raw, _NEW_KEY_HEADER).is_valid()),
             old_key=self._old_keys(raw),
         )
-        return Changes(pa.table(self._unwrapped(rows) if self._unwraps else rows), facts)
+        return Changes(pa.table(self._unwrapped(rows) if self.unwraps else rows), facts, self.by_column(lost_times))
+
+    def by_column(self, lost_times: LostTimes) -> Counter[str]:
+        """Returns those of the decoder's counts that are for the selected columns, by names such as "shift.length"."""
+        if self.unwraps:
+            lost_times = Counter({path[1:]: count for path, count in lost_times.items() if path[0] == "after"})
+        selected = {field.name for field in self.fields if self._is_selected(field.name, source_of(field))}
+        return Counter({".".join(path): count for path, count in lost_times.items() if path and path[0] in selected})
+
+    def _is_selected(self, *names: str) -> bool:
+        return self._selected is None or any(name in self._selected for name in names)
+
+    def key_fields(self, raw: pa.RecordBatch, rows: pa.Table) -> list[str]:
+        """Describes the different sets of fields in the keys of those records that are good and have a value."""
+        prefix = self.decoder.prefix
+        has_value = pc.and_not(rows[f"{prefix}error"].is_null(), rows[f"{prefix}deleted"]).combine_chunks()
+        keys = raw.drop_columns("_value")  # filtering the values would copy them
+        return key_fields(self.decoder.key, keys.filter(pc.and_(has_value, raw["_key"].is_valid())))
+
+    def database_columns(self) -> list[set[str]]:
+        """Returns the names of a database's columns in each schema of unwrapped envelopes."""
+        return self.decoder.value.field_names_in("after") if self.unwraps else []
+
+    def altered_columns(self, *earlier: set[str]) -> set[str]:
+        """Returns the selected columns that only some of `database_columns`, and of its earlier results, have."""
+        versions = [*earlier, *self.database_columns()]
+        if not versions:
+            return set()
+        return {name for name in set.union(*versions) - set.intersection(*versions) if self._is_selected(name)}
 
     def placeholders_in(self, rows: pa.Table) -> dict[str, pa.Array]:
         """Returns which values are placeholders, for each column that has any."""
@@ -149,7 +185,7 @@ class ChangeReader:
         lacks_key = pc.and_(raw["_key"].is_null(), pc.not_equal(operations, "t"))
         return pc.coalesce(
             pc.if_else(is_unknown, "the value is not a change event of Debezium", None),
-            pc.if_else(pc.and_(lacks_row, self._unwraps), _NO_ROW, None),
+            pc.if_else(pc.and_(lacks_row, self.unwraps), _NO_ROW, None),
             pc.if_else(lacks_key, NO_KEY, None),
         )
 
@@ -157,7 +193,7 @@ class ChangeReader:
         """Returns a problem for each record whose values without a column would be lost or wrong."""
         if self._selected is not None and EXTRA.name not in self._selected:
             return pc.if_else(extras.is_valid(), _EXTRA_NOT_CHOSEN, None)
-        if self.has_envelopes and not self._unwraps:  # events keep their placeholders
+        if self.has_envelopes and not self.unwraps:  # events keep their placeholders
             return pa.nulls(len(extras), pa.string())
         return pc.if_else(has_placeholder_in_json(extras), _PLACEHOLDER_IN_EXTRA, None)
 
@@ -183,14 +219,14 @@ class ChangeReader:
 
     def _wanted_extras(self, extras: pa.Array) -> pa.Array:
         """Returns those parts of `_extra` that belong to the rows. Envelopes are always decoded completely."""
-        if not self.has_envelopes:
+        if not self.has_envelopes or extras.null_count == len(extras):
             return extras
         texts = [None if text is None else self._extra_of_row(text) for text in extras.to_pylist()]
         return pa.array(texts, pa.string())
 
     def _extra_of_row(self, extra_of_envelope: str) -> str | None:
         extra = parse(extra_of_envelope.encode())
-        if self._unwraps:
+        if self.unwraps:
             extra = extra.get("after") if isinstance(extra, dict) else None
         if isinstance(extra, dict) and self._selected is not None:
             extra = {name: value for name, value in extra.items() if name in self._selected}

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 
 from ...schemas.schema import InvalidRecordError
 from .casts import cast, require
+from .times_of_day import DAY_IN
 
 DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
@@ -27,7 +28,6 @@ _POSTGRESQL_DAYS: Final = (-2_440_588, 2_145_042_905)
 """Its first and last date. Debezium sends infinity as a day beyond them."""
 _FINITE_TIMESTAMPS: Final = (-92 * 10**17, 92 * 10**17)
 """Debezium sends infinity as a number near the ends of 64 bits, whatever the unit."""
-_DAY_IN: Final = {"ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
 _ZONED: Final = pa.timestamp("us", "UTC")
 _VARIABLE_SCALE: Final = pa.struct({"scale": pa.int32(), "value": pa.binary()})
 
@@ -53,7 +53,8 @@ class LogicalType(NamedTuple):
         """
         try:
             column = self.from_wire(values)
-            column.validate(full=True)
+            if not pa.types.is_time(self.type):  # see times_of_day.py
+                column.validate(full=True)
         except (ValueError, ArithmeticError, TypeError):
             raise InvalidRecordError(f"{path} is not a valid value for the type {self.type}") from None
         return column
@@ -110,8 +111,8 @@ def _timestamp(unit: str, timezone: str | None = None) -> LogicalType:
 
 def _time(unit: str) -> LogicalType:
     def before_midnight(counts: pa.Array) -> pa.Array:  # PostgreSQL has 24:00, and Arrow does not
-        last = pa.scalar(_DAY_IN[unit] - 1, counts.type)
-        midnight = pa.scalar(_DAY_IN[unit], counts.type)
+        last = pa.scalar(DAY_IN[unit] - 1, counts.type)
+        midnight = pa.scalar(DAY_IN[unit], counts.type)
         return pc.if_else(pc.equal(counts, midnight), last, counts)
 
     return _counted(pa.time32(unit) if unit == "ms" else pa.time64(unit), before_midnight)

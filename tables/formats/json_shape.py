@@ -125,7 +125,6 @@ class Shape:
         self.root = Fields("$", level=0)
         self._add_known(self.root, pa.struct([column for column in known if column.name != EXTRA.name]))
         self.field_count = min(self.field_count, inferred_count)
-        self.needs_extra = False
         self.is_limited = False
         """A field got no column because of a limit."""
         self.widenings = 0
@@ -136,6 +135,15 @@ class Shape:
         self._allowance = (FIELDS_MAX - self.field_count) // 2
         self._learn_members(self.root, record)
 
+    def lacks_type(self, fields: Fields, source: str, value: Any) -> bool:
+        """Returns True if a field has a column, and would have got one for this value too had it been learned."""
+        if self.is_limited or not fields.by_source.get(source) or not fields.may_have(source):
+            return False
+        trial = Shape(pa.struct([]), self._timezone, inferred_count=0)
+        trial.root = Fields(fields.path, fields.level)
+        trial.learn({source: value})
+        return bool(trial.root.columns)
+
     def _learn_members(self, fields: Fields, members: dict[str, Any]) -> None:
         for source, value in members.items():
             depth, leaves = leaves_of(value)
@@ -145,8 +153,8 @@ class Shape:
                     self._learn_within(column, leaves)
             elif is_blank(value):
                 self._note_blank(fields, source, value)
-            elif not self._make_room(fields, source, depth, leaves):
-                self.needs_extra = True
+            else:
+                self._make_room(fields, source, depth, leaves)
 
     def _learn_within(self, column: Column, leaves: list[Any]) -> None:
         if isinstance(column.leaf, Fields):
@@ -159,26 +167,25 @@ class Shape:
             self._blank_count += _size_of(value)
             fields.blanks[source] = value
 
-    def _make_room(self, fields: Fields, source: str, depth: int, leaves: list[Any]) -> bool:
-        """Widens or adds a column for a value that none holds. Returns False if it can have none."""
+    def _make_room(self, fields: Fields, source: str, depth: int, leaves: list[Any]) -> None:
+        """Widens or adds a column for a value that none holds, if it can have one."""
         level = fields.level + depth + 1
         leaf = _leaf_for(leaves, f"{fields.path}.{source}", level)
         if leaf is None or level >= DEPTH_MAX or not fields.may_have(source):
-            return False
+            return
         column = Column(source, source, depth, leaf, is_new=True)
         if self._widen(fields, column):
-            return True
+            return
         if self._allowance <= 0 or (fields.level > 0 and len(fields.columns) >= _NESTED_FIELDS_MAX):
             self.is_limited = True
-            return False
+            return
 
         self._allowance -= 1
         self._learn_within(column, leaves)
         if isinstance(leaf, Fields) and not leaf.columns:  # Parquet has no empty struct
-            return False
+            return
         self.field_count += 1
         fields.add(column)
-        return True
 
     def _widen(self, fields: Fields, wanted: Column) -> bool:
         """Gives a column of integers the wanted type, if no table has it yet or Iceberg can do the same."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from contextlib import suppress
 from typing import Any, Final
 
@@ -58,39 +57,28 @@ def _learn_record(shape: Shape, record: dict[str, Any]) -> None:
 
 
 class PlainJson(JsonReader):
-    """Decodes records with the columns of a shape. A record that would have given it another column is bad."""
+    """Decodes records with the columns of a shape, and puts the fields that have none into `_extra`.
+
+    A record is bad if a field has a column of another type, because a query of that column would miss the value.
+    """
 
     def __init__(self, shape: Shape) -> None:
         super().__init__(_fast_object(shape.root))
         self._shape = shape
-        self._has_extra = shape.needs_extra or not shape.root.columns
         self._exact_root = _exact_object(shape.root)
-        self._wider_shape: Shape | None = None
-        self.type = pa.struct([*shape.root.type, *[EXTRA] * self._has_extra])
+        self.type = pa.struct([*shape.root.type, EXTRA])
         self.blank_names = frozenset(shape.root.blanks)
         self.inferred_count = shape.field_count
+        self.is_limited = shape.is_limited
 
     def _row(self, value: Any) -> Any:
         if not isinstance(value, dict):
             raise InvalidRecordError("$ is not a JSON object")
         extra: dict[Any, Any] = {}
-        row = _placed(value, self._shape.root, (), extra)
-        if extra and not (self._has_extra and self._is_only_place(value, extra)):
-            raise InvalidRecordError(f"no column fits {_first_path(extra, value)}; infer from a larger sample_size")
+        row = _placed(self._shape, value, self._shape.root, (), extra)
         if extra and self._selected is not None and EXTRA.name not in self._selected:
             raise InvalidRecordError(f"{_first_path(extra, value)} goes into {EXTRA.name}; add that to the columns")
         return row, dump(extra) if extra else None
-
-    def _is_only_place(self, record: dict[str, Any], extra: dict[Any, Any]) -> bool:
-        """Returns True if these members would also be in `_extra` had the record been in the sample."""
-        if self._shape.is_limited:
-            return True
-        if self._wider_shape is None:
-            self._wider_shape = copy.deepcopy(self._shape)
-        self._wider_shape.learn(record)
-        remaining: dict[Any, Any] = {}
-        _placed(record, self._wider_shape.root, (), remaining)
-        return remaining == extra
 
     def _from_rows(self, rows: list[Any]) -> pa.Array:
         columns = array_of([row for row, _ in rows], self._exact_root).flatten()
@@ -100,40 +88,49 @@ class PlainJson(JsonReader):
         return self._with_extras(_columns_in(values, self._shape.root), pa.nulls(len(values), pa.string()))
 
     def _with_extras(self, columns: list[pa.Array], extras: pa.Array) -> pa.Array:
-        return pa.StructArray.from_arrays([*columns, *[extras] * self._has_extra], fields=self.type)
+        return pa.StructArray.from_arrays([*columns, extras], fields=self.type)
 
 
 def _first_path(extra: dict[Any, Any], record: Any) -> str:
     """Returns where the first value of `extra` is in its record, such as "$.items.0.price"."""
-    path = "$"
+    steps = []
     while extra is not record:
         step = next(iter(extra))
-        path += f".{dump(str(step)[:100])[1:-1]}"
+        steps.append(step)
         extra = extra[step]
         record = record[step]
-    return path
+    return _path_of(tuple(steps))
+
+
+def _path_of(place: Place) -> str:
+    return "$" + "".join(f".{dump(str(step)[:100])[1:-1]}" for step in place)
 
 
 # --- with Python's parser --------------------------------------------------------------------------------------------
 
 
-def _placed(members: dict[str, Any], fields: Fields, place: Place, extra: dict[Any, Any]) -> dict[str, Any]:
+def _placed(
+    shape: Shape, members: dict[str, Any], fields: Fields, place: Place, extra: dict[Any, Any]
+) -> dict[str, Any]:
     """Returns the value of each column by its name, and adds the members that have no column to `extra`."""
     row = {}
     for source, value in members.items():
         columns = fields.holding(source, *leaves_of(value))
         for column in columns:
-            row[column.name] = _placed_value(value, column.leaf, (*place, source), extra)
+            row[column.name] = _placed_value(shape, value, column.leaf, (*place, source), extra)
         if not columns and not is_blank(value):
+            if shape.lacks_type(fields, source, value):
+                path = _path_of((*place, source))
+                raise InvalidRecordError(f"{path} has another type than its column; infer from a larger sample_size")
             add_extra(extra, (*place, source), value)
     return row
 
 
-def _placed_value(value: Any, leaf: Part | Fields, place: Place, extra: dict[Any, Any]) -> Any:
+def _placed_value(shape: Shape, value: Any, leaf: Part | Fields, place: Place, extra: dict[Any, Any]) -> Any:
     if type(value) is list:
-        return [_placed_value(item, leaf, (*place, index), extra) for index, item in enumerate(value)]
+        return [_placed_value(shape, item, leaf, (*place, index), extra) for index, item in enumerate(value)]
     if isinstance(leaf, Fields):
-        return None if value is None else _placed(value, leaf, place, extra)
+        return None if value is None else _placed(shape, value, leaf, place, extra)
     return converted(value, leaf)
 
 

@@ -16,10 +16,13 @@ from .casts import family
 UNKNOWN: Final = "_unknown"
 
 
-def split_unknown(values: pa.Array, name: str = UNKNOWN) -> tuple[pa.Array, pa.BinaryArray]:
-    """Returns the values without the column for unknown fields, and that column. It is all null if they lack it."""
+def split_unknown(values: pa.Array, name: str = UNKNOWN, kind: str = "binary") -> tuple[pa.Array, pa.BinaryArray]:
+    """Returns the values without the column for unknown fields, and that column. It is all null if they lack it.
+
+    :param kind: the family of that column's type
+    """
     index = values.type.get_field_index(name) if pa.types.is_struct(values.type) else -1
-    if index < 0 or family(values.type[index].type) not in ("binary", "null"):  # pandas loses the type of nulls
+    if index < 0 or family(values.type[index].type) not in (kind, "null"):  # pandas loses the type of nulls
         return values, pa.nulls(len(values), pa.binary())
     fields = values.type.fields
     arrays = [values.field(position) for position in range(len(fields))]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -53,26 +53,28 @@ def conformed(rows: pa.Table, columns: pa.Schema) -> pa.Table:
     return pa.table(arrays, columns)
 
 
-def storable(rows: pa.Table, values: pa.BinaryArray, prefix: str, columns: pa.Schema) -> pa.Table:
+def storable(rows: pa.Table, values: pa.BinaryArray, own_name: Callable[[str], str], columns: pa.Schema) -> pa.Table:
     """Returns the rows as `fitted` does. One that does not fit gets an error, and its bytes from `values`."""
     try:
         return fitted(rows, columns)
     except pa.ArrowInvalid as error:
         if half := len(rows) // 2:
             parts = [
-                storable(rows[:half], values[:half], prefix, columns),
-                storable(rows[half:], values[half:], prefix, columns),
+                storable(rows[:half], values[:half], own_name, columns),
+                storable(rows[half:], values[half:], own_name, columns),
             ]
         else:
             empty = fitted(rows[:0], columns)  # adds the columns that the bad row lacks
-            parts = [empty, _bad_row(rows, values, prefix, columns, error)]
+            parts = [empty, _bad_row(rows, values, own_name, columns, error)]
         return pa.concat_tables(parts, promote_options="permissive")
 
 
-def _bad_row(row: pa.Table, value: pa.BinaryArray, prefix: str, columns: pa.Schema, error: Exception) -> pa.Table:
+def _bad_row(
+    row: pa.Table, value: pa.BinaryArray, own_name: Callable[[str], str], columns: pa.Schema, error: Exception
+) -> pa.Table:
     """Returns a row with the error, the value's bytes, and those of the sink's own columns that Iceberg can store."""
-    bad_row = pa.table({f"{prefix}error": [f"Iceberg cannot store the record: {error}"], f"{prefix}value": value})
-    own_names = {prefix + name for name in ("partition", "offset", "timestamp", "key", "headers", "deleted")}
+    bad_row = pa.table({own_name("error"): [f"Iceberg cannot store the record: {error}"], own_name("value"): value})
+    own_names = {own_name(name) for name in ("partition", "offset", "timestamp", "key", "headers", "deleted")}
     for name in own_names.intersection(row.column_names):
         with suppress(pa.ArrowInvalid):
             own = fitted(row.select([name]), columns)
@@ -91,9 +93,10 @@ def fitted(rows: pa.Table, columns: pa.Schema) -> pa.Table:
     return pa.table(arrays, pa.schema(fields))
 
 
-def wider_columns(fields: pa.Schema, columns: pa.Schema) -> dict[str, pa.DataType]:
+def wider_columns(rows: pa.Table, columns: pa.Schema) -> dict[str, pa.DataType]:
     """Returns the columns that could hold their field with a type to which Iceberg cannot widen them, and that type."""
     wider_types = {}
+    fields = rows.schema
     placed = fitted(fields.empty_table(), columns).schema
     for field in placed:
         source = source_of(field)
@@ -101,7 +104,22 @@ def wider_columns(fields: pa.Schema, columns: pa.Schema) -> dict[str, pa.DataTyp
             own_type = fitted(fields.empty_table().select([source]), pa.schema([])).field(0).type
             if own_type == field.type and (wider_type := widened_exactly(columns.field(source).type, field.type)):
                 wider_types[source] = wider_type
+            elif _needs_doubles(columns.field(source), field, rows):
+                wider_types[source] = pa.float64()
     return wider_types
+
+
+def _needs_doubles(column: pa.Field, new_column: pa.Field, rows: pa.Table) -> bool:
+    """Returns True if a column of integers gets fractions, and doubles can hold its integers in these rows."""
+    if not (pa.types.is_integer(column.type) and pa.types.is_floating(new_column.type)):
+        return False
+    try:
+        for field in rows.schema:
+            if source_of(field) == column.name and pa.types.is_integer(field.type):
+                rows[field.name].cast(pa.float64())
+    except pa.ArrowInvalid:
+        return False
+    return True
 
 
 def lacks_required(rows: pa.Table, schema: Schema) -> pa.Array:

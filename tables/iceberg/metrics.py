@@ -25,7 +25,7 @@ class Progress:
     """The records that it has committed, including the bad ones."""
     bad_records: int = 0
     lost_values: int = 0
-    """Debezium's placeholders that have become null, because the record with their value was gone."""
+    """Values that have become null: Debezium's placeholders whose value was gone, and times outside of a day."""
     commits: int = 0
     refused_commits: int = 0
     failures: int = 0
@@ -37,7 +37,7 @@ class Progress:
         for family, name, documentation, value in (
             (counter, "records_total", "Records that were committed.", self.records),
             (counter, "bad_records_total", "Those of them with an error.", self.bad_records),
-            (counter, "lost_values_total", "Placeholders of Debezium that became null.", self.lost_values),
+            (counter, "lost_values_total", "Values of a database that became null.", self.lost_values),
             (counter, "commits_total", "Commits to the table.", self.commits),
             (counter, "refused_commits_total", "Commits whose records another sink had.", self.refused_commits),
             (counter, "failures_total", "Failed attempts to read, commit or keep up the table.", self.failures),

@@ -5,7 +5,7 @@ The table is the sink's only memory of what earlier records were like. So a rest
 
 from __future__ import annotations
 
-import logging
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -16,29 +16,45 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
-from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, is_event
+from ..changes.key_fields import changed_key_problem
+from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, has_text_rows, is_event
+from ..column_warnings import ColumnWarnings
 from ..contents import is_text
 from ..decoding import Decoder, KnownColumns, seem_to_name_schemas
 from ..formats.json_shape import FIELDS_MAX
 from ..formats.json_types import EXTRA
 from ..selection import columns_named
-from ..sources import source_of, with_source
+from ..sources import FIELD_SUFFIX, source_of, with_source
 from . import SinkError
 from .change import DAY_PARTITION
 from .columns import lacks_required, storable
 from .table import SinkTable
 from .upsert import UpsertTable
 
-logger = logging.getLogger(__name__)
-
 _NEEDS_REGISTRY: Final = "klamm.needs-registry"
 _HAS_ENVELOPES: Final = "klamm.envelopes"
 _HAS_TEXT: Final = "klamm.text"
+_HAS_TEXT_ROWS: Final = "klamm.text-rows"
+_KEY_FIELDS: Final = "klamm.key-fields"
+_DATABASE_COLUMNS: Final = "klamm.database-columns"
 _INFERRED_FIELDS: Final = "klamm.inferred-fields"
 _OWN: Final = os.urandom(16).hex()
-"""The decoder's prefix. With a known one, a single record with a field such as `_key` would stop the sink for good."""
-_SUFFIX: Final = "_field"
-"""For a field with the name of one of the sink's own columns."""
+"""The decoder's prefix. No field begins with it, so `_with_table_names` can tell the fields from the own columns."""
+_METADATA_COLUMNS: Final = frozenset(
+    {
+        "_file",
+        "_pos",
+        "_deleted",
+        "_spec_id",
+        "_partition",
+        "_row_id",
+        "_last_updated_sequence_number",
+        "_change_type",
+        "_change_ordinal",
+        "_commit_snapshot_id",
+    }
+)
+"""From "Reserved Field IDs" in Iceberg's specification. Spark and DataFusion cannot read a column with such a name."""
 _PROBE_RECORDS: Final = 1000
 _NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
 _LACKS_REQUIRED: Final = "the record has no value for a column that the table requires"
@@ -67,6 +83,8 @@ class Rows(NamedTuple):
     rejected: pa.Table
     """The records that the table cannot have a row for, undecoded and with their errors."""
     bad_count: int
+    lost_count: int
+    """How many times have become null."""
     properties: dict[str, str]
     """What the table must remember about its records."""
 
@@ -82,7 +100,8 @@ class RowMaker:
         self._registry = None if options.raw else registry
         self._options = options
         self._decoder: Decoder | None = None
-        self._warned_names: set[str] = set()
+        self._warnings = ColumnWarnings(topic)
+        self._has_mixed_keys = False
         Decoder(topic, None, schema=options.schema, timezone=options.timezone, prefix=_OWN)
 
     def check_registry(self, table: SinkTable) -> None:
@@ -100,7 +119,8 @@ class RowMaker:
         :raises SinkError: the records seem to need a registry that the sink does not have
         """
         has_envelopes = isinstance(table, UpsertTable) and self._has_envelopes(raw, table)
-        known = _known_columns(table, raw, is_unwrapped=has_envelopes and self._options.unwrap)
+        unwrap = has_envelopes and self._options.unwrap and not self._has_text_rows(raw, table)
+        known = _known_columns(table, raw, is_unwrapped=unwrap)
         decoder = self._new_decoder(raw, known)
         is_first = _NEEDS_REGISTRY not in table.properties
         if is_first and self._expects_ids and not _uses_registry(decoder) and seem_to_name_schemas(raw):
@@ -108,7 +128,7 @@ class RowMaker:
             advice = f"{_REGISTRY_ADVICE}, or {_RAW_ADVICE}"
             raise SinkError(f"the values of {self._topic} seem to name schemas, but {lack}; {advice}")
 
-        reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=self._options.unwrap)
+        reader = ChangeReader(decoder, has_envelopes=has_envelopes, unwrap=unwrap)
         if self._options.columns is not None:
             reader.select([*self._options.columns, EXTRA.name])
         return reader
@@ -116,8 +136,14 @@ class RowMaker:
     def _has_envelopes(self, raw: pa.RecordBatch, table: SinkTable) -> bool:
         if _HAS_ENVELOPES in table.properties:
             return table.properties[_HAS_ENVELOPES] == "true"
-        sample = raw.filter(raw["_value"].is_valid())[:_PROBE_RECORDS]
+        sample = _first_values(raw)
         return are_envelopes(self._new_decoder(sample, known=None), sample)
+
+    def _has_text_rows(self, raw: pa.RecordBatch, table: SinkTable) -> bool:
+        """Returns True for MongoDB's envelopes. Once the table has columns, no stray record can change the answer."""
+        if _value_columns(table) and _HAS_ENVELOPES in table.properties:
+            return table.properties.get(_HAS_TEXT_ROWS) == "true"
+        return has_text_rows(self._new_decoder(_first_values(raw), known=None))
 
     def _new_decoder(self, sample: pa.RecordBatch, known: KnownColumns | None) -> Decoder:
         self._decoder = Decoder(
@@ -138,17 +164,26 @@ class RowMaker:
         """Decodes the records. An upsert's table may get wider columns for them.
 
         :param changes: from `reader.read`, if the caller has them
-        :raises SinkError: they are events of a database's table that has no key
+        :raises SinkError: they are events of a database's table that has no key, or whose key has changed
         """
         facts = None
+        properties = _properties(reader, table.properties)
         if isinstance(table, UpsertTable):
-            decoded, facts = changes or reader.read(raw)
+            decoded, facts, lost_times = changes or reader.read(raw)
+            properties |= self._check_keys(reader.key_fields(raw, decoded), reader, table)
+            properties |= self._check_envelopes(reader, table)
         else:
-            decoded = pa.table(reader.decoder.decode(raw, "keep").rows)
+            batch, _, lost_in_fields = reader.decoder.decode(raw, "keep")
+            decoded = pa.table(batch)
+            lost_times = reader.by_column(lost_in_fields)
         named = _with_table_names(self._wanted_columns(decoded, raw, reader, table), table)
         if isinstance(table, UpsertTable):
-            table.widen_for(named.schema)
-        rows = storable(named, raw["_value"], table.prefix, table.columns())
+            table.widen_for(named)
+        rows = storable(named, raw["_value"], table.own_name, table.columns())
+
+        self._warnings.check_types([*table.value_columns(), *table.value_columns(rows.schema)])
+        self._warnings.check_extra(named, is_limited=reader.decoder.value.is_limited)
+        self._warnings.warn_of_lost_times(lost_times)
 
         error_column = f"{table.prefix}error"
         problems = rows[error_column]  # a message for each bad row, and null for each good one
@@ -164,13 +199,39 @@ class RowMaker:
             problems = pc.coalesce(problems, _other_forms(raw, decoded, reader, table))
             problems = self._upsert_problems(problems, facts, is_incomplete, table)
             is_rejected = problems.is_valid()
-            rows = rows.drop_columns([error_column, f"{table.prefix}deleted"])
+            rows = rows.drop_columns([error_column, table.own_name("deleted")])
             facts = facts.filter(pc.invert(is_rejected))
 
-        rejected = _undecoded(raw, rows, problems, table.prefix).filter(is_rejected)
+        rejected = _undecoded(raw, rows, problems, table).filter(is_rejected)
         if len(rejected):
             rows = rows.filter(pc.invert(is_rejected))
-        return Rows(rows, facts, rejected, len(problems) - problems.null_count, _properties(reader, table.properties))
+        return Rows(rows, facts, rejected, len(problems) - problems.null_count, lost_times.total(), properties)
+
+    def _check_keys(self, key_fields: list[str], reader: ChangeReader, table: SinkTable) -> dict[str, str]:
+        """Returns the property for the keys' fields. Topics without envelopes may mix keys, and get only a warning.
+
+        :raises SinkError: the keys of envelopes have got other fields
+        """
+        if stored := table.properties.get(_KEY_FIELDS):
+            key_fields = list(dict.fromkeys([stored, *key_fields]))
+        if len(key_fields) > 1:
+            problem = changed_key_problem(self._topic, key_fields)
+            if reader.has_envelopes:
+                raise SinkError(problem)
+            if not self._has_mixed_keys:
+                self._has_mixed_keys = True
+                self._warnings.warn("Going on although %s", problem)
+        return {_KEY_FIELDS: key_fields[0]} if key_fields else {}
+
+    def _check_envelopes(self, reader: ChangeReader, table: SinkTable) -> dict[str, str]:
+        """Warns if the database's columns have changed, and returns the properties for the envelopes' rows."""
+        if reader.has_envelopes and self._options.unwrap and not reader.unwraps:
+            return {_HAS_TEXT_ROWS: "true"}
+        stored = table.properties.get(_DATABASE_COLUMNS)
+        earlier = [set(json.loads(stored))] if stored else []
+        self._warnings.warn_of_altered(reader.altered_columns(*earlier))
+        versions = reader.database_columns()
+        return {_DATABASE_COLUMNS: json.dumps(sorted(versions[-1]))} if versions else {}
 
     def _wanted_columns(self, rows: pa.Table, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> pa.Table:
         unwanted = []
@@ -179,9 +240,8 @@ class RowMaker:
             for name in self._options.columns:
                 columns = columns_named(name, reader.fields)
                 wanted |= {column.name for column in columns}
-                if not columns and name not in self._warned_names and reader.fields:
-                    self._warned_names.add(name)
-                    logger.warning("No record has had a value for the column %r so far", name)
+                if not columns and reader.fields:
+                    self._warnings.warn("No record has had a value for the column %r so far", name)
             unwanted += [field.name for field in reader.fields if field.name not in wanted]
         shows_no_key_type = raw["_key"].null_count == len(raw) and not reader.decoder.key.type.num_fields
         if shows_no_key_type and (isinstance(table, UpsertTable) or _key_columns(table)):
@@ -204,6 +264,10 @@ class RowMaker:
             pc.if_else(lacks_key, "an upsert needs a key", None),
             pc.if_else(pc.and_(has_row, is_incomplete), _LACKS_REQUIRED, None),
         )
+
+
+def _first_values(raw: pa.RecordBatch) -> pa.RecordBatch:
+    return raw.take(pc.indices_nonzero(raw["_value"].is_valid())[:_PROBE_RECORDS])
 
 
 def _other_forms(raw: pa.RecordBatch, decoded: pa.Table, reader: ChangeReader, table: SinkTable) -> pa.Array:
@@ -235,10 +299,11 @@ def _uses_registry(decoder: Decoder) -> bool:
     return any(writer.is_registered for writer in decoder.value.writers if writer != decoder.value.given)
 
 
-def _undecoded(raw: pa.RecordBatch, rows: pa.Table, problems: pa.ChunkedArray, prefix: str) -> pa.Table:
+def _undecoded(raw: pa.RecordBatch, rows: pa.Table, problems: pa.ChunkedArray, table: SinkTable) -> pa.Table:
     """Returns the records with their errors. Their times are from `rows`, without those that Iceberg cannot store."""
-    columns = {prefix + name.removeprefix("_"): raw[name] for name in raw.column_names}
-    return pa.table(columns | {f"{prefix}timestamp": rows[f"{prefix}timestamp"], f"{prefix}error": problems})
+    columns = {table.own_name(name.removeprefix("_")): raw[name] for name in raw.column_names}
+    timestamp = table.own_name("timestamp")
+    return pa.table(columns | {timestamp: rows[timestamp], table.own_name("error"): problems})
 
 
 def _key_columns(table: SinkTable) -> list[pa.Field]:
@@ -254,7 +319,9 @@ def _known_columns(table: SinkTable, raw: pa.RecordBatch, *, is_unwrapped: bool)
     columns = []
     for column in _value_columns(table):
         source = source_of(column)
-        columns.append(with_source(column, source.removesuffix(_SUFFIX) if _is_like_own(source, table) else source))
+        columns.append(
+            with_source(column, source.removesuffix(FIELD_SUFFIX) if _is_like_own(source, table) else source)
+        )
     value = pa.struct(columns)
     if is_unwrapped and columns:
         value = pa.struct({"before": value, "after": value})
@@ -270,20 +337,23 @@ def _with_table_names(rows: pa.Table, table: SinkTable) -> pa.Table:
     # pyiceberg adds such columns while it splits rows into partitions. The table of deleted keys has those of days.
     partition_names = {table.prefix + DAY_PARTITION, *(field.name for field in table.iceberg.spec().fields)}
     library_names = {f"_partition_{name}" for name in partition_names}
-    reserved = {name.lower() for name in table.own_names | library_names}
+    reserved = {name.lower() for name in table.own_names | library_names | _METADATA_COLUMNS}
     fields = []
     for field in rows.schema:
-        name = field.name.replace(_OWN, table.prefix)
-        source = source_of(field).replace(_OWN, table.prefix)
-        if not field.name.startswith(_OWN):
+        name = field.name
+        source = source_of(field)
+        if name.startswith(_OWN):
+            name = table.own_name(name.removeprefix(_OWN))
+            source = table.own_name(source.removeprefix(_OWN))
+        else:
             while name.replace(".", "_").lower() in reserved or (name != field.name and name in rows.column_names):
-                name += _SUFFIX
+                name += FIELD_SUFFIX
             if _is_like_own(source, table):
-                source += _SUFFIX
+                source += FIELD_SUFFIX
         fields.append(with_source(field.with_name(name), source))
     return pa.table(rows.columns, pa.schema(fields))
 
 
 def _is_like_own(name: str, table: SinkTable) -> bool:
     """Returns True for the name of an own column with any number of suffixes, so that no two fields become one."""
-    return re.sub(f"({_SUFFIX})+$", "", name) in table.own_names
+    return re.sub(f"({FIELD_SUFFIX})+$", "", name) in table.own_names

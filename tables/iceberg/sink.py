@@ -92,7 +92,8 @@ def sink(
     :param unwrap: in an upsert, the events of Debezium give the database's rows; False keeps their envelopes
     :param metrics: serve metrics at HOST:PORT, or at this port of the loopback interface
     :param stop: when it is set, the sink commits what it has read, and returns
-    :raises SinkError: records or the registry are missing, or the table is from another topic or cannot be written
+    :raises SinkError: records or the registry are missing, a database's primary key has changed, or the table is from
+        another topic or cannot be written
     :raises KafkaError: the topic cannot be read
     """
     if not every_s > 0:

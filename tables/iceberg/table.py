@@ -24,7 +24,7 @@ from pyiceberg.transforms import DayTransform
 from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
 
 from ...proto.restores import RESTORES, last_restore_ms
-from ..raw import OWN
+from ..raw import ICEBERG_NAMES, OWN
 from ..sources import source_of
 from . import SinkError
 from .change import DAY_PARTITION, Change, commit
@@ -73,6 +73,8 @@ class TableSettings(NamedTuple):
     sinks, because those topics may have got other records at the same offsets."""
     restores: str = ""
     """The topic's `klamm.restores`."""
+    keeps_reserved_names: bool = False
+    """A new table gets `_partition`, because it belongs to a table that has this column."""
 
 
 class SinkTable:
@@ -86,7 +88,11 @@ class SinkTable:
         self._topic_ids = (settings.topic_id, *settings.earlier_ids)
         self._restores = settings.restores
         self.prefix = settings.prefix
-        self.own_names = frozenset(self.prefix + name for name in _OWN_NAMES)
+        self.keeps_reserved_names = settings.keeps_reserved_names
+        self.iceberg = self._open(catalog)
+        self.keeps_reserved_names = "_partition" in self.iceberg.schema().column_names
+        """A table that was created with this column goes on with it, and with `_deleted`."""
+        self.own_names = frozenset(map(self.own_name, _OWN_NAMES))
         """Those of the columns that are not for fields of the values."""
         self._settings = {
             _FORMAT_KEY: _FORMAT,
@@ -98,7 +104,6 @@ class SinkTable:
         }
         self._row_settings = {"klamm.raw": str(settings.raw).lower()}
         """These are fixed by the first rows, so that a sink that was refused for want of one can still be given it."""
-        self.iceberg = self._open(catalog)
         if self.iceberg.format_version != 2:
             raise SinkError(f"the table {name} must have version 2 of Iceberg's format; choose another table")
         if _TOPIC_ID in self.properties and self.properties.get(_FORMAT_KEY) != _FORMAT:
@@ -108,14 +113,14 @@ class SinkTable:
     def _open(self, catalog: Catalog) -> Any:
         with suppress(NoSuchTableError):
             return catalog.load_table(self.name)
-        timestamp = NestedField(3, self._column("timestamp"), TimestamptzType())
+        timestamp = NestedField(3, self.own_name("timestamp"), TimestamptzType())
         schema = Schema(
-            NestedField(1, self._column("partition"), IntegerType()),
-            NestedField(2, self._column("offset"), LongType()),
+            NestedField(1, self.own_name("partition"), IntegerType()),
+            NestedField(2, self.own_name("offset"), LongType()),
             timestamp,
         )
         day = PartitionField(
-            source_id=timestamp.field_id, field_id=1000, transform=DayTransform(), name=self._column(DAY_PARTITION)
+            source_id=timestamp.field_id, field_id=1000, transform=DayTransform(), name=self.own_name(DAY_PARTITION)
         )
         partition_spec = PartitionSpec(day) if self.mode == "append" else PartitionSpec()
 
@@ -258,8 +263,10 @@ class SinkTable:
         history = {RESTORES: self._restores, _FIRST_TOPIC_ID: self._topic_ids[-1]}
         change.set_properties(stored | history | self._settings | dict(more))
 
-    def _column(self, name: str) -> str:
-        return self.prefix + name
+    def own_name(self, name: str) -> str:
+        """Returns the name of one of the sink's own columns, such as `_offset` for "offset"."""
+        prefixed = self.prefix + name
+        return prefixed if self.keeps_reserved_names else ICEBERG_NAMES.get(prefixed, prefixed)
 
     def _summary(self, offsets: Mapping[int, int]) -> dict[str, str]:
         return {OFFSETS: json.dumps(offsets, separators=(",", ":")), RESTORES: self._restores}
@@ -288,7 +295,7 @@ class SinkTable:
         """Removes the files whose records are all older."""
 
         def prepare(change: Change) -> bool:
-            column = self.iceberg.schema().find_field(self._column("timestamp"))
+            column = self.iceberg.schema().find_field(self.own_name("timestamp"))
             newest_times = {task.file: (task.file.upper_bounds or {}).get(column.field_id) for task in change.files()}
             old_files = [
                 file

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Final
 
@@ -10,6 +11,8 @@ from pyiceberg.catalog import Catalog
 from .rows import Rows
 from .table import SinkTable, TableSettings
 from .upsert import UpsertTable
+
+logger = logging.getLogger(__name__)
 
 _ERRORS: Final = "_errors"
 _DELETED_KEYS: Final = "_deleted_keys"
@@ -21,13 +24,16 @@ class SinkTables:
     def __init__(self, catalog: Catalog, name: str, settings: TableSettings, *, upsert: bool) -> None:
         self._catalog = catalog
         self._name = name
-        self._settings_beside = settings._replace(unwrap=True, raw=False)
+        self._lost_times = 0
         self._beside: dict[str, SinkTable] = {}
         self.main: SinkTable
         if upsert:
             self.main = UpsertTable(catalog, name, settings, self._deleted_keys)
         else:  # only an upsert unwraps, so the option may change
             self.main = SinkTable(catalog, name, settings._replace(unwrap=True))
+        self._settings_beside = settings._replace(
+            unwrap=True, raw=False, keeps_reserved_names=self.main.keeps_reserved_names
+        )
 
     def commit(
         self, rows: Rows | None, begun: Mapping[int, int], reached: Mapping[int, int], *, partition_count: int
@@ -38,17 +44,35 @@ class SinkTables:
         if len(rows.rejected):
             self._table_beside(_ERRORS).commit(rows.rejected, {}, {})
         if isinstance(self.main, UpsertTable):
-            return self.main.upsert(
+            is_committed = self.main.upsert(
                 rows.rows, rows.facts, begun, reached, partition_count=partition_count, properties=rows.properties
             )
-        return self.main.commit(rows.rows, begun, reached, rows.properties)
+        else:
+            is_committed = self.main.commit(rows.rows, begun, reached, rows.properties)
+        if is_committed:
+            self._lost_times += rows.lost_count
+            if rows.bad_count:
+                self._warn_of_bad_records(rows)
+        return is_committed
+
+    def _warn_of_bad_records(self, rows: Rows) -> None:
+        table_name, records = (self._name + _ERRORS, rows.rejected) if len(rows.rejected) else (self._name, rows.rows)
+        columns = [self.main.own_name(name) for name in ("partition", "offset", "error")]
+        (first,) = records.select(columns).drop_null()[:1].to_pylist()
+        logger.warning(
+            "%d records are bad. The first in %s is from partition %d, offset %d: %.500r",
+            rows.bad_count,
+            table_name,
+            *first.values(),
+        )
 
     def take_lost_values(self) -> int:
-        """Returns how many placeholders have become null since the last call."""
-        if not isinstance(self.main, UpsertTable):
-            return 0
-        count = self.main.lost_values
-        self.main.lost_values = 0
+        """Returns how many placeholders and times have become null since the last call."""
+        count = self._lost_times
+        self._lost_times = 0
+        if isinstance(self.main, UpsertTable):
+            count += self.main.lost_values
+            self.main.lost_values = 0
         return count
 
     def maintain(self) -> bool:

@@ -29,6 +29,7 @@ OFFSETS: Final = "klamm.offsets"
 ARROW_BYTES: Final = "klamm.arrow-bytes"
 """In a snapshot's summary: the size in memory of the rows that it adds."""
 SNAPSHOTS_KEPT: Final = "history.expire.min-snapshots-to-keep"
+_SNAPSHOT_AGE_MS: Final = "history.expire.max-snapshot-age-ms"
 _LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
 _SNAPSHOTS_BETWEEN: Final = 20
 _FILE_BYTES: Final = 256 << 20
@@ -216,10 +217,15 @@ def _bytes_in_memory(table: Table) -> Callable[[FileScanTask], int]:
 def _expirable(metadata: Any) -> list[Any]:
     """Returns the old snapshots of the main branch and of sinks, except those of tags and of other branches."""
     history = list(ancestors_of(metadata.current_snapshot(), metadata))
-    kept_count = max(1, int(metadata.properties.get(SNAPSHOTS_KEPT, 100)))
+    main = metadata.refs["main"]  # a branch's own limits come before those of its table
+    kept_count = max(1, main.min_snapshots_to_keep or int(metadata.properties.get(SNAPSHOTS_KEPT, 100)))
+    kept_ms = main.max_snapshot_age_ms or int(metadata.properties.get(_SNAPSHOT_AGE_MS, 0))
     oldest_kept = history[:kept_count][-1].sequence_number
     of_main = {snapshot.snapshot_id for snapshot in history}
     kept = {ref.snapshot_id for ref in metadata.refs.values()}
+    if kept_ms:
+        cutoff_ms = time.time() * 1000 - kept_ms
+        kept |= {snapshot.snapshot_id for snapshot in metadata.snapshots if snapshot.timestamp_ms >= cutoff_ms}
     for name, ref in metadata.refs.items():
         if name != "main" and ref.snapshot_ref_type == "branch":
             head = metadata.snapshot_by_id(ref.snapshot_id)

@@ -6,16 +6,17 @@ A commit adds the new rows, and position deletes for those that they replace. Th
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 from pyiceberg.catalog import Catalog
 from pyiceberg.table import FileScanTask
 
-from ..changes.facts import last_of_each_key, new_facts, surviving
-from ..changes.placeholders import LOST_ADVICE, filled, may_have_placeholders, placeholders_in
+from ..changes.facts import last_of_each_key, new_facts, overwritten, surviving, warn_of_overwritten
+from ..changes.placeholders import filled, may_have_placeholders, placeholders_in, warn_of_lost
 from . import SinkError
 from .change import Change, commit
 from .columns import arrow_columns, conformed, fitted, lacks_required, wider_columns
@@ -23,6 +24,15 @@ from .pending import offset_for_each
 from .table import REWRITTEN_AT, SinkTable, Staged, TableSettings
 
 logger = logging.getLogger(__name__)
+
+_FACT_COLUMNS: Final = {
+    "key": "upsert_key",
+    "partition": "partition",
+    "offset": "offset",
+    "time_ms": "timestamp",
+    "lsn": "lsn",
+}
+"""The sink's own columns that store facts, by the names of those."""
 
 
 class _Stored(NamedTuple):
@@ -68,12 +78,11 @@ class UpsertTable(SinkTable):
         rows = rows.append_column(f"{self.prefix}upsert_key", facts["key"].cast(pa.binary()))
         if facts["lsn"].null_count < len(facts):
             rows = rows.append_column(f"{self.prefix}lsn", facts["lsn"])
-        lost_count = 0
+        plan: _Plan | None = None
 
         def stage(change: Change, offsets: Mapping[int, int]) -> Staged:
-            nonlocal lost_count
+            nonlocal plan
             plan = _Plan(self, change, change.with_columns_for(rows), facts, self._deleted_keys(False), offsets)
-            lost_count = plan.lost_count
             deletes = plan.deletes_to_keep(keeps_all=partition_count > 1)
             if len(deletes) and (deleted_keys := self._deleted_keys(True)):  # first, so that a crash cannot lose them
                 deleted_keys.commit(deletes, {}, {})
@@ -81,9 +90,9 @@ class UpsertTable(SinkTable):
             return Staged(change.write(new_rows) + change.write_deletes(plan.replaced_positions()), new_rows.nbytes)
 
         is_committed = self._commit(stage if len(rows) else None, begun, reached, properties or {})
-        if is_committed and lost_count:
-            self.lost_values += lost_count
-            logger.warning(LOST_ADVICE, lost_count, self.name)
+        if is_committed and plan is not None:
+            self.lost_values += plan.lost_counts.total()
+            plan.warn_of_losses()
         return is_committed
 
     def follow_restore(self) -> None:
@@ -103,20 +112,20 @@ class UpsertTable(SinkTable):
         files = []
         for task in tasks:
             deletes = conformed(change.read([task]), columns)
-            files += change.write(deletes.filter(_is_committed(deletes, self.prefix, offsets)))
+            files += change.write(deletes.filter(_is_committed(deletes, self, offsets)))
         change.snapshot(files, [task.file for task in tasks], self._summary({}))
         return True
 
-    def widen_for(self, fields: pa.Schema) -> None:
-        """Rewrites the table if one of these fields has a wider type than Iceberg can give its column."""
-        if wider_columns(fields, self.columns()):
+    def widen_for(self, rows: pa.Table) -> None:
+        """Rewrites the table if a field of these rows has a wider type than Iceberg can give its column."""
+        if wider_columns(rows, self.columns()):
             try:
-                commit(self.iceberg, lambda change: self._widen(change, fields))
+                commit(self.iceberg, lambda change: self._widen(change, rows))
             except pa.ArrowInvalid as error:
                 logger.warning("A field continues in a new column, because the old values would change: %s", error)
 
-    def _widen(self, change: Change, fields: pa.Schema) -> bool:
-        wider_types = wider_columns(fields, self.columns())
+    def _widen(self, change: Change, rows: pa.Table) -> bool:
+        wider_types = wider_columns(rows, self.columns())
         wider_types = {name: kind for name, kind in wider_types.items() if change.can_replace_column(name)}
         if not wider_types:
             return False
@@ -133,9 +142,9 @@ class UpsertTable(SinkTable):
         return True
 
 
-def _is_committed(deletes: pa.Table, prefix: str, offsets: Mapping[int, int]) -> pa.Array:
+def _is_committed(deletes: pa.Table, table: SinkTable, offsets: Mapping[int, int]) -> pa.Array:
     """Returns true for each row of the table of deleted keys that is before these offsets of the main table."""
-    return pc.less(deletes[f"{prefix}offset"], offset_for_each(deletes[f"{prefix}partition"], offsets))
+    return pc.less(deletes[table.own_name("offset")], offset_for_each(deletes[table.own_name("partition")], offsets))
 
 
 class _Plan:
@@ -153,6 +162,7 @@ class _Plan:
         deleted_keys: SinkTable | None,
         offsets: Mapping[int, int],
     ) -> None:
+        self._table = table
         self._prefix = table.prefix
         self._change = change
         self._rows = rows
@@ -161,7 +171,7 @@ class _Plan:
         self._large_names = [
             field.name for field in table.value_columns(rows.schema) if may_have_placeholders(field.type)
         ]
-        self.lost_count = 0
+        self.lost_counts: Counter[str] = Counter()
 
         keys = pa.chunked_array([*facts["key"].chunks, *facts["old_key"].chunks]).drop_null().unique()
         self._stored = self._read_stored(None if pc.any(facts["is_truncate"]).as_py() else keys)
@@ -175,12 +185,17 @@ class _Plan:
     def new_rows(self) -> pa.Table:
         """Returns the rows to add."""
         rows = self._rows.take(self._among_new(self._surviving))
-        if not self.lost_count:
+        if not self.lost_counts:
             return rows
         is_incomplete = lacks_required(rows, self._change.table_metadata.schema())
         if is_incomplete.true_count:
             logger.warning("%d rows are left out, because a required value is lost", is_incomplete.true_count)
         return rows.filter(pc.invert(is_incomplete))
+
+    def warn_of_losses(self) -> None:
+        """Logs the values and rows that the table lacks after this commit."""
+        warn_of_lost(self.lost_counts, self._table.name)
+        warn_of_overwritten(overwritten(self._facts), self._facts, self._table.name)
 
     def replaced_positions(self) -> list[tuple[FileScanTask, pa.Array]]:
         """Returns the rows to delete."""
@@ -208,13 +223,11 @@ class _Plan:
         return pc.subtract(row_numbers.filter(pc.greater_equal(row_numbers, self._first_new)), self._first_new)
 
     def _fact_names(self, columns: pa.Schema) -> list[str]:
-        names = [self._prefix + name for name in ("upsert_key", "partition", "offset", "timestamp", "lsn")]
-        return [name for name in names if name in columns.names]
+        return [name for name in map(self._table.own_name, _FACT_COLUMNS.values()) if name in columns.names]
 
     def _facts_of(self, rows: pa.Table, **more: Any) -> pa.Table:
-        columns = {name.removeprefix(self._prefix): rows[name] for name in self._fact_names(rows.schema)}
-        columns["key"] = columns.pop("upsert_key")
-        columns["time_ms"] = columns.pop("timestamp")
+        names = {fact: self._table.own_name(name) for fact, name in _FACT_COLUMNS.items()}
+        columns = {fact: rows[name] for fact, name in names.items() if name in rows.column_names}
         return new_facts(len(rows), **columns, **more)
 
     def _read_stored(self, keys: pa.Array | None) -> list[_Stored]:
@@ -252,7 +265,7 @@ class _Plan:
         for task in reader.files():
             deletes = conformed(reader.read([task]), deleted_keys.columns())
             ids = deletes[f"{self._prefix}upsert_key"]
-            is_committed = _is_committed(deletes, self._prefix, self._offsets)
+            is_committed = _is_committed(deletes, self._table, self._offsets)
             is_wanted = pc.and_(is_committed, pc.or_(ids.is_null(), pc.is_in(ids, keys.cast(ids.type))))
             tables.append(conformed(fitted(deletes.filter(is_wanted), columns), columns))
         return pa.concat_tables(tables)
@@ -280,9 +293,8 @@ class _Plan:
         values = pa.concat_tables([conformed(table, columns) for table in tables])
         is_there = pa.repeat(False, self._first_new)
         missing = {name: pa.concat_arrays([is_there, mask]) for name, mask in missing.items()}
-        values, lost_counts = filled(values, self._facts, missing)
+        values, self.lost_counts = filled(values, self._facts, missing, self._surviving)
 
         for name in missing:
             index = self._rows.schema.get_field_index(name)
             self._rows = self._rows.set_column(index, self._rows.field(name), values[name][self._first_new :])
-        self.lost_count = pc.sum(lost_counts.take(self._surviving)).as_py() or 0

@@ -192,9 +192,9 @@ class Campaign:
 
     def _read(self, table: str, *columns: str) -> list[tuple[Any, ...]]:
         if "folder" in self._store:
-            return read_twice(Path(self._store["folder"], table), "_partition", "_offset", *columns)
+            return read_twice(Path(self._store["folder"], table), "_topic_partition", "_offset", *columns)
         s3 = {name: value for name, value in self._store.items() if name.startswith("s3.")}
-        return read_twice(self._table(table).metadata_location, "_partition", "_offset", *columns, s3=s3)
+        return read_twice(self._table(table).metadata_location, "_topic_partition", "_offset", *columns, s3=s3)
 
     def _check(self, topic: str) -> str:
         records = sorted(self.expected[topic].items())

@@ -62,5 +62,5 @@ class SinkLake:
         return read_twice(self.folder / name, *columns)
 
     def field_names(self) -> list[str]:
-        """Returns the names of the columns for the values."""
-        return [column.name for column in self.open().main.value_columns()]
+        """Returns the names of the columns for the values, without `_extra`."""
+        return [column.name for column in self.open().main.value_columns() if column.name != "_extra"]

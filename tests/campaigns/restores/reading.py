@@ -28,7 +28,7 @@ from campaigns.restores.programs import (
 def read_history(clients: Clients, disasters: list[Disaster]) -> History:
     """Reads everything with new clients, which know only the schemas that the registry still has."""
     setup = clients.setup
-    rows = read_twice(Path(setup.lake, ORDERS), "_key", "_partition", "_offset", "cents")
+    rows = read_twice(Path(setup.lake, ORDERS), "_key", "_topic_partition", "_offset", "cents")
     return History(
         disasters=disasters,
         acked_orders=clients.acks(ORDERS),

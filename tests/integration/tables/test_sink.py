@@ -102,7 +102,7 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
         assert ("bad" in done.stdout) == (b"no JSON" in values)
     rows = topic.table().scan().to_arrow().sort_by("_offset").to_pydict()
     assert (rows["n"], rows["item"]) == ([1, None, 2, None], [None, None, "tea", None])
-    assert (rows["_value"], rows["_deleted"]) == ([None, b"no JSON", None, None], [False, False, False, True])
+    assert (rows["_value"], rows["_tombstone"]) == ([None, b"no JSON", None, None], [False, False, False, True])
     assert topic.group_offsets() == [4, 0]
     topic.send({"n": 3}, {"n": 4}, {"n": 5})
     of_topic, of_group = asyncio.run(topic.console_pages("/topics/orders", f"/groups/{topic.group()}"))
@@ -221,7 +221,7 @@ def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch:
         finally:
             stop.set()
     assert sum(each.result().records for each in sinks.values()) == 2 * len(sent)
-    assert topic.read("_partition", "_offset") == [(partition, offset) for partition in (0, 1) for offset in sent]
+    assert topic.read("_topic_partition", "_offset") == [(partition, offset) for partition in (0, 1) for offset in sent]
 
 
 def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) -> None:

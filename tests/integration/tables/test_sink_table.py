@@ -21,6 +21,7 @@ from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.columns import storable
 from klamm.tables.iceberg.table import SinkTable, TableSettings
 from klamm.tables.iceberg.tables import SinkTables
+from klamm.tables.raw import ICEBERG_NAMES
 from pyiceberg.exceptions import CommitStateUnknownException
 
 DAY_MS = 24 * 3600 * 1000
@@ -38,7 +39,7 @@ class Lake:
         return SinkTables(FolderCatalog(self.folder), f"default.{name}", settings, upsert=upsert).main
 
     def read(self, *columns: str) -> list[tuple[Any, ...]]:
-        return read_twice(self.folder / "orders", *(columns or ("_partition", "_offset")))
+        return read_twice(self.folder / "orders", *(columns or ("_topic_partition", "_offset")))
 
     def files(self, pattern: str = "*") -> set[Path]:
         return {path for path in (self.folder / "orders").rglob(pattern) if path.is_file()}
@@ -50,15 +51,19 @@ def lake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lake:
     return Lake(tmp_path / "a lake")
 
 
+def own_name(name: str) -> str:
+    return ICEBERG_NAMES.get(f"_{name}", f"_{name}")
+
+
 def rows(partition: int, start: int, count: int = 1, **fields: Any) -> pa.Table:
     own = {
-        "_partition": pa.array([partition] * count, pa.int32()),
+        "_topic_partition": pa.array([partition] * count, pa.int32()),
         "_offset": pa.arange(start, start + count),
         "_timestamp": pa.array([NOON] * count, pa.timestamp("ms", "UTC")),
         **{name: pa.nulls(count, pa.binary()) for name in ("_key", "_headers")},
-        "_deleted": [False] * count,
+        "_tombstone": [False] * count,
     }
-    return storable(pa.table(own | fields), pa.array([b"bytes"] * count), "_", pa.schema([]))
+    return storable(pa.table(own | fields), pa.array([b"bytes"] * count), own_name, pa.schema([]))
 
 
 def add(table: SinkTable, partition: int = 0, count: int = 1, **fields: Any) -> None:
@@ -133,7 +138,7 @@ def test_a_commit_with_an_unknown_outcome_can_be_repeated(lake: Lake, arrives: s
 
 def test_a_rollback_takes_the_offsets_back(lake: Lake) -> None:
     table = lake.open()
-    table.iceberg.append(rows(9, 0).select(["_partition", "_offset", "_timestamp"]))
+    table.iceberg.append(rows(9, 0).select(["_topic_partition", "_offset", "_timestamp"]))
     for partition in (0, 0, 1):
         add(table, partition)
     foreign, first = (snapshot.snapshot_id for snapshot in table.iceberg.snapshots()[:2])

@@ -30,7 +30,7 @@ def row(key: int, count: int | None, **options: Any) -> Record:
 def unfilled_in(raw: pa.RecordBatch) -> pa.Table:
     decoder = Decoder("t", None, sample=raw)
     reader = ChangeReader(decoder, has_envelopes=are_envelopes(decoder, raw), unwrap=True)
-    rows, facts = reader.read(raw)
+    rows, facts, _ = reader.read(raw)
     return facts.filter(reader.has_placeholder(rows))
 
 

@@ -212,11 +212,11 @@ def test_values_without_an_id(schema: Any, value: bytes) -> None:
     assert rows(pickle.loads(pickle.dumps(decoder)), raw(value), "number", "name") == [(0, "abcde")]  # noqa: S301
 
 
-def test_a_record_that_the_sample_has_no_columns_for_is_bad() -> None:
+def test_a_record_with_another_type_than_the_sample_is_bad() -> None:
     decoder = Decoder("t", None, sample=raw(b'{"a": 1}'))
-    batch = raw(b'{"b": {"c": true}}', b"junk", b'{"a": 1.5}')
+    batch = raw(b'{"a": {"c": true}}', b"junk", b'{"a": 1.5}')
     assert rows(decoder, batch, "_value") == [(value,) for value in batch["_value"].to_pylist()]
-    with pytest.raises(InvalidRecordError, match=r"\$\.b.*sample_size"):
+    with pytest.raises(InvalidRecordError, match=r"\$\.a.*sample_size"):
         decoder.decode(batch)
 
 
@@ -252,7 +252,13 @@ def test_a_short_record_cannot_ask_for_a_huge_row(monkeypatch: pytest.MonkeyPatc
     assert [error is None for (error,) in rows(decoder, batch, "_error")] == [True] * 20 + [False]
 
 
-def test_a_field_with_the_name_of_a_column_needs_another_prefix() -> None:
-    with pytest.raises(InvalidSchemaError, match="prefix"):
-        Decoder("t", None, sample=raw(b'{"_key": 1}'))
-    assert Decoder("t", None, prefix="k_", sample=raw(b'{"_key": 1}')).schema.names[:2] == ["_key", "k_partition"]
+def test_a_field_with_the_name_of_a_column_gets_a_suffix() -> None:
+    batch = raw(b'{"_offset": 7, "_offset_field": 8}')
+    assert rows(Decoder("t", None, sample=batch), batch, "_offset", "_offset_field_field", "_offset_field") == [
+        (0, 7, 8)
+    ]
+    assert Decoder("t", None, prefix="k_", sample=raw(b'{"_key": 1}')).schema.names[:3] == [
+        "_key",
+        "_extra",
+        "k_partition",
+    ]

@@ -173,3 +173,22 @@ def test_the_command_needs_no_pyarrow_and_the_package_names_its_extra() -> None:
     program = "import sys; sys.modules['pyarrow'] = None; import klamm.cli.consume; import klamm.tables"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "klamm[tables]" in done.stderr.splitlines()[-1]
+
+
+def test_a_rare_field_gets_a_column_in_a_small_range_and_otherwise_goes_into_extra(
+    source: Source, caplog: pytest.LogCaptureFixture
+) -> None:
+    usual: Log = [(None, b'{"a": 1}')] * 8
+    rare = (None, b'{"a": 1, "rare": 2}')
+    source.logs = {TopicPartition("t", 0): [*usual, rare, *usual, rare, *usual]}
+    assert pa.table(scan("t", sample_size=4))["rare"].drop_null().to_pylist() == [2, 2]
+    assert not caplog.records
+    assert pa.table(scan("t", sample_size=2))["_extra"].drop_null().to_pylist() == ['{"rare":2}'] * 2
+    (warning,) = caplog.messages
+    assert "'rare'" in warning
+
+
+def test_a_field_with_the_name_of_a_column_can_be_chosen(source: Source) -> None:
+    source.logs = {TopicPartition("t", 0): [(None, b'{"_offset": 7}')]}
+    assert pa.table(scan("t", columns=["_offset"])).to_pydict() == {"_offset": [0]}
+    assert pa.table(scan("t", columns=["_offset_field"])).to_pydict() == {"_offset_field": [7]}

@@ -131,7 +131,7 @@ def test_other_json_with_these_two_names_is_plain() -> None:
         with_schema(struct(field("n", "int8")), {"n": 1})[:-2],
         with_schema(struct(field("b", "bytes")), {"b": "no Base64"}),
         with_schema(struct(decimal_field("d", 1, 0)), {"d": "fw=="}),
-        with_schema(struct(field("t", "int64", name_=TIME + "MicroTime")), {"t": -1}),
+        with_schema(struct(field("t", "array", items=field("", "int64", name_=TIME + "MicroTime"))), {"t": [-1]}),
         with_schema(struct(field("n", "unknown")), {}),
         with_schema({"type": "struct"}, {}),
         with_schema(struct(field("\ud800", "struct", fields=[field("a", "int8"), field("A", "int8")])), {}),
@@ -144,3 +144,17 @@ def test_a_bad_record_or_schema_harms_no_other(bad: bytes) -> None:
     rows = decoded(good, bad, good)
     assert [(row["n"], row["_error"] is None) for row in rows] == [(1, True), (None, False), (1, True)]
     assert len(rows[0]) < 20
+
+
+@pytest.mark.parametrize("count", [-1, 25 * 3600 * 10**6])
+def test_a_time_outside_of_the_day_is_null_in_a_value_and_bad_in_a_key(count: int) -> None:
+    column = field("t", "int64", name_=TIME + "MicroTime")
+    assert value_of(column, count) is None
+
+    fastavro.schemaless_writer(data := io.BytesIO(), "long", count)
+    raw = from_lists([0], [0], [0], [None], [[]], [data.getvalue()])
+    from_avro = Decoder("t", None, schema={"type": "long", "connect.name": TIME + "MicroTime"}).decode(raw)
+    assert (from_avro.rows["value"].to_pylist(), from_avro.lost_times.total()) == ([None], 1)
+
+    raw = from_lists([0], [0], [0], [with_schema(struct(column), {"t": count})], [[]], [b"{}"])
+    assert Decoder("t", None, sample=raw).decode(raw, "keep").rows["_error"][0].is_valid

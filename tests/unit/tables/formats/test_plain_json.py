@@ -64,10 +64,13 @@ def test_types_come_from_values_and_blanks_have_none() -> None:
             "day": pa.string(),
             "o": pa.struct({"l": pa.list_(pa.bool_())}),
             "huge": pa.decimal128(38, 0),
+            "_extra": pa.string(),
         }
     )
     assert decode(reader, first) == {"i": 1, "n": 1.0, "day": "2026-01-01", "o": {"l": []}}
-    for record in ({"note": "late"}, {"tags": [None]}, {"meta": {"a": 1}}, {"i": "1"}):
+    for record in ({"note": "late"}, {"tags": [None]}, {"meta": {"a": 1}}, {"o": {"new": 1}}, {"i": [1, "x"]}):
+        assert json.loads(decode(reader, record)["_extra"]) == record
+    for record in ({"i": "1"}, {"i": 0.5}, {"o": {"l": 1}}):
         with pytest.raises(InvalidRecordError, match="sample_size"):
             reader.decode(encoded(*[record] * 8))
 
@@ -105,6 +108,7 @@ def test_a_tables_types_are_kept() -> None:
         "at": datetime(2026, 1, 1, 12, tzinfo=UTC),
         "cart": [("tea", 2)],
         "photo_string": "none",
+        "_extra": None,
     }
     assert reader_for({"count": 2**40}, known=known).type.field("count").type == pa.int64()
 
@@ -131,7 +135,6 @@ def test_one_wide_record_leaves_room_for_the_fields_of_others(is_nested: bool) -
         b'{"n": "1"}',
         b'{"n": 1.5}',
         b'{"n": 1',
-        b'{"m": 1}',
         b'{"s": "\xff"}',
         b'{"s": "\xed\xa0\x80"}',
         b'{"n": 1, "n": 1}',

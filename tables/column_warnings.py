@@ -1,0 +1,93 @@
+"""Tells the user of a scan or a sink when a column does not have all values of its field."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+import pyarrow as pa
+
+from .formats.json_shape import FIELDS_MAX
+from .formats.json_types import EXTRA, is_json_text
+from .formats.json_values import parse
+from .sources import source_of
+
+logger = logging.getLogger(__name__)
+
+_SPLIT: Final = (
+    "The field %r of %s has several types, so its values are spread over the columns %s. Query them together. "
+    "If a database has changed the type, a new snapshot into a new topic gives one column again."
+)
+_ALTERED: Final = (
+    "The column %r of %s was added, dropped or renamed. Rows that have not changed since may differ from the database "
+    "in that column. If they do, take a new snapshot."
+)
+_LOST_TIMES: Final = (
+    "Some values of %r in %s have become null, because they are negative or more than 24 hours, which no time of day "
+    "is. Store such durations as numbers in the database."
+)
+_IN_EXTRA: Final = "Some values of %s have no column, and are in _extra as JSON text. The first is in the field %r. %s"
+_EXTRA_ADVICE: Final = "A schema can give them columns, and so can a larger sample_size in a scan."
+_LIMIT_ADVICE: Final = f"There are too many fields to infer (at most {FIELDS_MAX} in all), so pass a schema."
+
+
+class ColumnWarnings:
+    """Logs each warning about a topic once."""
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+        self._logged: set[tuple[str, ...]] = set()
+
+    def check_types(self, columns: Iterable[pa.Field], outer: str = "") -> None:
+        """Warns of each field, at any depth, that has several columns. A column may be given more than once."""
+        by_source: dict[str, list[pa.Field]] = defaultdict(list)
+        for column in columns:
+            by_source[source_of(column)].append(column)
+        for source, siblings in by_source.items():
+            names = sorted({outer + column.name for column in siblings})
+            if len(names) > 1:
+                self.warn(_SPLIT, outer + source, self._topic, " and ".join(map(repr, names)))
+            self.check_types([inner for column in siblings for inner in _fields_in(column.type)], f"{outer}{source}.")
+
+    def check_extra(self, rows: pa.Table | pa.RecordBatch, *, is_limited: bool) -> None:
+        """Warns if a row has a value in `_extra`.
+
+        :param is_limited: some fields of plain JSON are beyond the limits
+        """
+        advice = _LIMIT_ADVICE if is_limited else _EXTRA_ADVICE
+        if EXTRA.name not in rows.column_names or not is_json_text(rows.field(EXTRA.name)):
+            return
+        extras = rows[EXTRA.name].drop_null()
+        if len(extras) and self._is_first(_IN_EXTRA, advice):
+            members = parse(extras[0].as_py().encode())
+            if isinstance(members, dict) and members:  # a schema can have a field of this name too
+                logger.warning(_IN_EXTRA, self._topic, next(iter(members))[:100], advice)
+
+    def warn_of_altered(self, names: Iterable[str]) -> None:
+        """Warns of the columns that a database's table has had for only a part of the time."""
+        for name in sorted(names):
+            self.warn(_ALTERED, name, self._topic)
+
+    def warn_of_lost_times(self, names: Iterable[str]) -> None:
+        """Warns of the columns in which times have become null."""
+        for name in names:
+            self.warn(_LOST_TIMES, name, self._topic)
+
+    def warn(self, message: str, *arguments: str) -> None:
+        """Logs a warning, unless it was logged with these arguments before."""
+        if self._is_first(message, *arguments):
+            logger.warning(message, *arguments)
+
+    def _is_first(self, *warning: str) -> bool:
+        is_first = warning not in self._logged
+        self._logged.add(warning)
+        return is_first
+
+
+def _fields_in(arrow_type: pa.DataType) -> list[pa.Field]:
+    """Returns the fields of a struct, which may be within lists and maps."""
+    if pa.types.is_struct(arrow_type):
+        return list(arrow_type)
+    return _fields_in(arrow_type.field(0).type) if arrow_type.num_fields else []

@@ -1,0 +1,237 @@
+"""When its source changes, a table stays equal to it, or Klamm says what differs."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from harness.change_events import PLACEHOLDER, envelope_schema, field, struct, with_schema
+from harness.raw_records import Record, raw_batch
+from harness.sink_lake import SinkLake
+from klamm.client import Admin, NewTopic, Producer
+from klamm.deploy.local import LocalCluster
+from klamm.tables import InvalidRecordError, SinkError, scan, write
+from klamm.tables.iceberg import upkeep
+
+Copy = Callable[..., dict[str, list[Any]]]
+"""Takes lists of records, and returns the columns of the latest rows."""
+
+ID = field("id", "int32")
+TENANT = field("tenant", "int32")
+DAY = field("id", "int32", name_="io.debezium.time.Date")
+INSTANT = field("id", "int64", name_="io.debezium.time.Timestamp")
+SPENT = field("spent", "int64", name_="io.debezium.time.MicroTime")
+
+
+def event(operation: str, columns: list[Any], *values: Any, key_length: int = 1, lsn: int = 1, **more: Any) -> Record:
+    """Returns an envelope with schemas, whose key has the first columns."""
+    pairs = list(zip((column["field"] for column in columns), values, strict=True))
+    envelope = {
+        "before": None,
+        "after": None if operation == "d" else dict(pairs),
+        "source": {"lsn": lsn},
+        "op": operation,
+    }
+    key = with_schema(struct(*columns[:key_length]), dict(pairs[:key_length]))
+    return Record(with_schema(envelope_schema(*columns), envelope), key, **more)
+
+
+def plain_event(operation: str, key: Any, after: Any) -> Record:
+    return Record({"before": None, "after": after, "source": {"lsn": 1}, "op": operation}, key)
+
+
+def link_to(cluster: LocalCluster) -> dict[str, Any]:
+    return {"bootstrap_servers": cluster.bootstrap_servers, "registry_url": ""}
+
+
+def new_topic(cluster: LocalCluster, records: list[Record]) -> str:
+    topic = f"changes-{uuid.uuid4()}"
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic(topic, 1)])
+    with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        for record, raw in zip(records, raw_batch(records).to_pylist(), strict=True):
+            producer.send(topic, raw["_value"], raw["_key"], list(record.headers))
+    return topic
+
+
+@pytest.fixture(params=["scan", "one commit", "several commits"])
+def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalCluster) -> Copy:
+    def latest(*parts: list[Record]) -> dict[str, list[Any]]:
+        records = [record for part in parts for record in part]
+        if request.param == "scan":
+            rows = scan(new_topic(plain_cluster, records), latest=True, **link_to(plain_cluster)).reader().read_all()
+        else:
+            lake = SinkLake(tmp_path, upsert=True)
+            for part in [records] if request.param == "one commit" else parts:
+                lake.commit(*part)
+            assert not lake.bad_count
+            rows = lake.table().scan().to_arrow()
+        return dict(rows.sort_by("_offset").to_pydict())
+
+    return latest
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (event("c", [ID, TENANT], 1, 7), event("d", [ID, TENANT], 1, 7, key_length=2)),
+        (event("c", [ID, TENANT], 1, 7, key_length=2), event("u", [ID, TENANT], 1, 7)),
+        (event("c", [ID], 1), event("u", [TENANT], 1)),
+        (event("c", [DAY], 0), event("u", [INSTANT], 0)),
+        (plain_event("c", {"id": 'a":1'}, {"n": 1}), plain_event("u", {"code": 'a":1'}, {"n": 2})),
+    ],
+    ids=["wider", "narrower", "renamed", "another form", "without schemas"],
+)
+def test_another_primary_key_stops_the_copy(copy: Copy, old: Record, new: Record) -> None:
+    with pytest.raises((SinkError, InvalidRecordError), match="new topic"):
+        copy([old], [new])
+
+
+def test_a_null_in_a_key_and_another_order_are_no_new_primary_key(copy: Copy) -> None:
+    first = [event("c", [ID, TENANT], 1, tenant, key_length=2) for tenant in (None, 7)]
+    assert copy(first, [event("d", [TENANT, ID], 7, 1, key_length=2)])["tenant"] == [None]
+
+
+def test_other_records_may_mix_their_keys_with_a_warning(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    assert copy([Record({"n": 1}, {"id": 1})], [Record({"n": 2}, {"code": 1})])["n"] == [1, 2]
+    assert "(code)" in caplog.text
+
+
+def test_the_first_fraction_stays_in_its_column(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    records = [Record({"price": price}, b"%d" % key) for key, price in enumerate([10, 9.5, 3, 4])]
+    assert copy(records[:1], records[1:3], records[3:])["price"] == [10, 9.5, 3, 4]
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("first_count", [1, 2])
+def test_a_fraction_rounds_no_integer(tmp_path: Path, first_count: int, caplog: pytest.LogCaptureFixture) -> None:
+    records = [Record({"n": number}, b"%d" % key) for key, number in enumerate([1, 2**53 + 1, 0.5])]
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(*records[:first_count])
+    lake.commit(*records[first_count:])
+    assert lake.read("n", "n_double") == [(1, None), (2**53 + 1, None), (None, 0.5)]
+    assert "n_double" in caplog.text
+
+
+def test_a_second_column_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    copy([event("c", [ID, TENANT], 1, 7)], [event("u", [ID, field("tenant", "string")], 1, "7")])
+    (warning,) = caplog.messages
+    assert "'tenant'" in warning
+
+
+def test_a_second_column_within_a_list_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    copy([Record({"items": [{"code": 1}]}, b"1")], [Record({"items": [{"code": "a"}]}, b"2")])
+    assert "items.code_string" in caplog.text
+
+
+def test_a_renamed_column_and_its_lost_large_value_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    old = event("c", [ID, field("text", "string")], 1, "long")
+    new = event("u", [ID, field("body", "string")], 1, PLACEHOLDER)
+    assert copy([old], [new])["body"] == [None]
+    assert "'text'" in caplog.text
+    assert any("'body'" in warning and "REPLICA IDENTITY" in warning for warning in caplog.messages)
+
+
+@pytest.mark.parametrize(("order", "is_reported"), [((1, 2), True), ((2, 1), False)])
+def test_a_key_that_two_rows_have_at_once_is_reported(
+    copy: Copy, order: tuple[int, ...], is_reported: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    moves = []
+    for lsn, key in enumerate(order, start=2):
+        moves.append(event("d", [ID], key, lsn=lsn, headers=[("__debezium.newkey", b'{"id":%d}' % (key + 1))]))
+        moves.append(event("c", [ID], key + 1, lsn=lsn, headers=[("__debezium.oldkey", b'{"id":%d}' % key)]))
+    repeated = moves[-2:]
+    keys = copy([event("c", [ID], key) for key in order], moves, repeated)["id"]
+    assert ("deferrable" in caplog.text) == is_reported
+    assert is_reported or sorted(keys) == [2, 3]
+
+
+def test_a_long_time_loses_only_its_own_value(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    columns = [ID, SPENT, TENANT]
+    rows = copy([event("c", columns, 1, 0, 7)], [event("u", columns, 1, 25 * 3600 * 10**6, 8)])
+    assert (rows["spent"], rows["tenant"]) == ([None], [8])
+    assert "'spent'" in caplog.text
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+def test_a_sink_counts_a_lost_time_and_says_why_a_record_is_bad(
+    tmp_path: Path, upsert: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    lake = SinkLake(tmp_path, upsert=upsert)
+    lake.commit(event("c", [ID, SPENT], 1, -1), event("c", [ID, SPENT], 2, "text"), event("c", [ID, SPENT], 3, 0))
+    assert (lake.lost_count, lake.bad_count) == (1, 1)
+    assert any("offset 1" in warning and "spent" in warning for warning in caplog.messages)
+
+
+def test_a_flattened_document_of_mongodb_is_deleted(copy: Copy) -> None:
+    documents = [Record({"_id": name, "__deleted": False}, {"id": name}) for name in "ab"]
+    assert copy(documents, [Record({"__deleted": True}, {"id": "a"})])["_id"] == ["b"]
+
+
+def test_the_envelopes_of_mongodb_are_kept(copy: Copy) -> None:
+    delete = plain_event("d", b"1", None)
+    first, second = (plain_event("c", key, "{}") for key in (b"1", b"2"))
+    rows = copy([delete], [first], [delete], [second])
+    assert (rows["_key"], rows["after"]) == ([b"2"], ["{}"])
+
+
+def test_a_column_of_the_database_may_be_called_offset(copy: Copy) -> None:
+    rows = copy([event("c", [ID, field("_offset", "int32")], 1, 7)])
+    assert (rows["_offset"], rows["_offset_field"]) == ([0], [7])
+
+
+def test_fields_beyond_the_limit_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    copy([Record({"stock": {f"item{number}": 1 for number in range(251)}}, b"1")])
+    (warning,) = caplog.messages
+    assert "_extra" in warning
+
+
+def test_a_new_table_has_no_name_that_iceberg_reserves(tmp_path: Path) -> None:
+    fields = dict.fromkeys(["_partition", "_deleted", "_file", "_pos", "_spec_id", "_row_id"], 7)
+    lake = SinkLake(tmp_path)
+    lake.commit(fields)
+    lake.commit(fields)
+    assert not fields.keys() & lake.table().schema().column_names
+    assert lake.read(*(f"{name}_field" for name in fields)) == [tuple(fields.values())] * 2
+
+
+def test_a_table_that_has_the_reserved_names_keeps_them(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True, partition_count=2)
+    lake.catalog.create_table("default.t", pa.schema({"_partition": pa.int32()}))
+    lake.commit(Record({"n": 1}, b"1", 1, time_ms=9), Record(None, b"2", 1, time_ms=9), Record({"n": 0}))
+    lake.commit(Record({"n": 2}, b"1"), Record({"n": 2}, b"2"))
+    assert lake.table().scan().to_arrow().select(["n", "_partition"]).to_pylist() == [{"n": 1, "_partition": 1}]
+    for name in ("t", "t_errors", "t_deleted_keys"):
+        assert "_topic_partition" not in lake.table(name).schema().column_names
+
+
+def test_rows_are_written_back_without_the_columns_that_klamm_adds(tmp_path: Path, plain_cluster: LocalCluster) -> None:
+    records = [Record({"n": 1}, b"1"), Record(None, b"2")]
+    lake = SinkLake(tmp_path)
+    lake.commit(*records)
+    link = link_to(plain_cluster)
+    topic = new_topic(plain_cluster, records)
+    write(topic, scan(topic, **link), **link)
+    write(topic, lake.table().scan().to_arrow().drop_columns("_timestamp"), **link)
+    assert pa.table(scan(topic, raw=True, **link))["_value"].to_pylist() == [b'{"n":1}', None] * 3
+    with pytest.raises(InvalidRecordError, match="_extra"):
+        write(topic, pa.table({"n": [1], "_extra": ['{"m":2}']}), **link)
+
+
+@pytest.mark.parametrize(("age_ms", "is_kept"), [(86_400_000, True), (1, False)])
+def test_the_upkeep_keeps_the_history_that_a_table_asks_for(
+    tmp_path: Path, age_ms: int, is_kept: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upkeep, "_SNAPSHOTS_BETWEEN", 1)
+    lake = SinkLake(tmp_path)
+    lake.commit({"n": 1})
+    first = lake.table().current_snapshot().snapshot_id
+    with lake.table().transaction() as transaction:
+        transaction.set_properties({upkeep.SNAPSHOTS_KEPT: "1", "history.expire.max-snapshot-age-ms": str(age_ms)})
+    lake.commit({"n": 2})
+    lake.open().maintain()
+    assert (lake.table().snapshot_by_id(first) is not None) == is_kept
