@@ -36,6 +36,7 @@ DEBIAN_PACKAGES: Final = {
     "ip": "iproute2",
     "javac": "default-jdk-headless",
     "kcat": "kcat",
+    "mariadb-install-db": "mariadb-server-core mariadb-client-core",
     "mvn": "maven",
     "npm": "npm",
     "pg_ctlcluster": "postgresql",

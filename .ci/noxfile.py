@@ -242,7 +242,7 @@ def macos(job: Job) -> None:
 @job_in("builds")
 def java(job: Job) -> None:
     """Apache Kafka, its tools, Kafka Streams and Debezium."""
-    job.install(*JAVA, POSTGRESQL)
+    job.install(*JAVA, POSTGRESQL, "mariadb-install-db")
     job.tests()
 
 

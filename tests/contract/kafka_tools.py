@@ -202,7 +202,7 @@ def iceberg_jars() -> Path:
 
 
 def debezium_jars() -> Path:
-    """The folder with a worker of Kafka Connect and Debezium's connector for PostgreSQL.
+    """The folder with a worker of Kafka Connect and Debezium's connectors for PostgreSQL and MariaDB.
 
     :raises NoKafkaToolsError: they are not available
     """

@@ -1,6 +1,6 @@
-"""Real Debezium: one standalone worker of Kafka Connect, whose connectors copy a PostgreSQL database's changes.
+"""Real Debezium: one standalone worker of Kafka Connect, whose connectors copy a database's changes.
 
-The database server needs `POSTGRES_SETTINGS`. contract/java/debezium/pom.xml lists the jars.
+A PostgreSQL server needs `POSTGRES_SETTINGS`. contract/java/debezium/pom.xml lists the jars.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ class Debezium:
         self._names = names
 
     def wait_for_snapshots(self) -> None:
-        """Returns when every connector has sent the rows that the tables had at its start."""
+        """Returns when every connector for PostgreSQL has sent the rows that the tables had at its start."""
         for name in self._names:
-            self._wait_until(partial(self._has_sent_snapshot, name))
+            self.wait_until(partial(self._has_sent_snapshot, name))
 
     def wait_for_lsn(self, lsn: int) -> None:
         """Returns when every connector has sent a change at or after this position in PostgreSQL's log."""
         for name in self._names:
-            self._wait_until(partial(self._has_sent_lsn, name, lsn))
+            self.wait_until(partial(self._has_sent_lsn, name, lsn))
 
     def _has_sent_snapshot(self, name: str) -> bool:
         offset = self._source_offset(name)
@@ -66,15 +66,15 @@ class Debezium:
 
     def _source_offset(self, name: str) -> dict[str, Any]:
         """Connect stores a record's source offset only when the brokers have acknowledged it and all before it."""
-        status = self._get(f"{name}/status")
-        if status is None:
-            return {}
-        for part in (status["connector"], *status["tasks"]):
-            assert part["state"] != "FAILED", part["trace"]
         stored = self._get(f"{name}/offsets")
         if stored is None or not stored["offsets"]:
             return {}
         return dict(stored["offsets"][0]["offset"])
+
+    def _assert_not_failed(self, name: str) -> None:
+        if status := self._get(f"{name}/status"):
+            for part in (status["connector"], *status["tasks"]):
+                assert part["state"] != "FAILED", part["trace"]
 
     def _get(self, path: str) -> Any:
         """Returns None while the worker or the connector is starting."""
@@ -87,9 +87,13 @@ class Debezium:
             pass  # it does not listen yet
         return None
 
-    def _wait_until(self, condition: Callable[[], bool]) -> None:
+    def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Returns when the condition holds."""
+
         def holds() -> bool:
             assert self._process.poll() is None, self._log.read_text(encoding="utf-8")[-3000:]
+            for name in self._names:
+                self._assert_not_failed(name)
             return condition()
 
         wait_for(holds, timeout_s=WAIT_SECONDS_MAX)

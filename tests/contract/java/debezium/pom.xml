@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A Connect worker with Debezium's connector for PostgreSQL, for harness/debezium.py. -->
+<!-- A Connect worker with Debezium's connectors for PostgreSQL and MariaDB, for harness/debezium.py. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>klamm</groupId>
@@ -19,6 +19,11 @@
     <dependency>
       <groupId>io.debezium</groupId>
       <artifactId>debezium-connector-postgres</artifactId>
+      <version>3.7.1.Final</version>
+    </dependency>
+    <dependency>
+      <groupId>io.debezium</groupId>
+      <artifactId>debezium-connector-mariadb</artifactId>
       <version>3.7.1.Final</version>
     </dependency>
     <!-- Only Apicurio's mapping of Connect's types to Avro is used, so its registry client is left out. -->
