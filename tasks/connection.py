@@ -11,7 +11,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import Any, Final
 
-from ..client import Admin, AsyncAdmin, KafkaConfigurationError, ShareConsumer
+from ..client import Admin, AsyncAdmin, AsyncProducer, KafkaConfigurationError, ShareConsumer
 from ..client.arguments import CommonArguments, ProducerArguments, ShareConsumerArguments, invalid
 from ..client.produce.config import ProducerConfig, producer_config
 from ..client.produce.inbox import to_inbox
@@ -99,14 +99,15 @@ class Connection:
         self._open_sender().ensure(name)
         return name
 
-    def check(self, queue: str, value: bytes, *, at: datetime | None = None) -> None:
+    def check(self, queue: str, value: bytes, *, at: datetime | None = None, headers: Headers = ()) -> None:
         """Raises the errors of `send` that can be found without the brokers.
 
+        :param headers: those that the producer will add, which count towards the job's size
         :raises KafkaConfigurationError: the queue's name is not valid
         :raises MessageSizeTooLargeError: the job is larger than `max_request_size`
         :raises KafkaError: `at` has no time zone, or is too far away
         """
-        self._check(queue, value, None, at)
+        self._check(queue, value, None, at, headers)
 
     def send(self, queue: str, value: bytes, *, delay: float | None = None, at: datetime | None = None) -> None:
         """Sends a job, and waits until the brokers have stored it. See `check` and `Producer.send` for other errors.
@@ -117,12 +118,12 @@ class Connection:
         name = self._check(queue, value, delay, at)  # an outage must not hide an error that no retry can fix
         self._open_sender().send(name, value, delay, at)
 
-    def _check(self, queue: str, value: bytes, delay: float | None, at: datetime | None) -> str:
+    def _check(self, queue: str, value: bytes, delay: float | None, at: datetime | None, headers: Headers = ()) -> str:
         """Returns the name of the job's topic."""
         name = self.topic(queue)
-        headers: Headers = ()
         if delay is not None or at is not None:
-            _, headers, _ = to_inbox(name, None, None, delay, at)
+            _, delay_headers, _ = to_inbox(name, None, None, delay, at)
+            headers = [*headers, *delay_headers]
         check_size(self._producer_config, None, value, headers)
         return name
 
@@ -133,15 +134,20 @@ class Connection:
     def _open_sender(self) -> JobSender:
         with self._lock:
             if self._sender is None or self._sender.is_inherited:
-                self._sender = JobSender(
-                    self._admin_arguments, self._producer_arguments, self._queue_options, self._send_timeout_ms
-                )
+                producer = self._producer_class()(**self._producer_arguments)
+                self._sender = JobSender(self._admin_arguments, producer, self._queue_options, self._send_timeout_ms)
             return self._sender
+
+    def _producer_class(self) -> type[AsyncProducer[bytes, None]]:
+        return AsyncProducer
+
+    def _consumer_class(self) -> type[ShareConsumer]:
+        return ShareConsumer
 
     def consumer(self, queue: str, **arguments: Any) -> ShareConsumer:
         """Returns a new member of a queue's group, which the caller must close. It takes `ShareConsumerArguments`."""
         name = self.ensure(queue)
-        return ShareConsumer(name, group_id=name, **(self._consumer_arguments | arguments))
+        return self._consumer_class()(name, group_id=name, **(self._consumer_arguments | arguments))
 
     def is_idle(self, admin: Admin, queues: Iterable[str], *, with_delayed: bool = False) -> bool:
         """Returns True if no job is due or running.

@@ -33,7 +33,7 @@ class JobSender:
     def __init__(
         self,
         admin_arguments: Mapping[str, Any],
-        producer_arguments: Mapping[str, Any],
+        producer: AsyncProducer[bytes, None],
         queue_options: Mapping[str, Any],
         timeout_ms: int,
     ) -> None:
@@ -41,7 +41,7 @@ class JobSender:
         self._admin_arguments = admin_arguments
         self._queue_options = queue_options
         self._timeout_ms = timeout_ms
-        self._producer: AsyncProducer[bytes, None] = AsyncProducer(**producer_arguments)
+        self._producer = producer
         self._setups: dict[str, asyncio.Task[None]] = {}  # by topic; they are running or have succeeded
         self._probe = _Probe()
         finalizer = weakref.finalize(self, self._thread.loop.call_soon_threadsafe, self._probe.cancel)

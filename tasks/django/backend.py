@@ -10,16 +10,19 @@ from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
-from django.tasks import Task, TaskResult, TaskResultStatus, signals
+from django.tasks import Task, TaskResult, TaskResultStatus, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
+from django.utils.module_loading import import_string
 
 from ...client import KafkaConfigurationError
 from ..connection import Connection
+from . import traces
 from .commits import after_commit
 from .message import Message, find_task
 from .schedule import Entry
+from .traces import TraceContext, TracedConnection
 
 if TYPE_CHECKING:
     from .results.models import StoredResult
@@ -36,6 +39,7 @@ class KlammBackend(BaseTaskBackend):
     Its `OPTIONS` are the arguments of `Connection`, and these:
 
     * `database`: the alias of the database whose commit a task waits for, or None. Default: "default"
+    * `reject_on`: the paths of the exceptions after which a task is not retried
     * `schedule`: the recurring tasks
     * `strict_queues`: see `may_run`
     """
@@ -47,6 +51,7 @@ class KlammBackend(BaseTaskBackend):
         super().__init__(alias, params)
         arguments = dict(self.options)
         self._database = arguments.pop("database", DEFAULT_DB_ALIAS)
+        self._reject_on = arguments.pop("reject_on", [])
         self._schedule = arguments.pop("schedule", {})
         self._strict_queues = arguments.pop("strict_queues", False)
         self._connection_arguments = arguments
@@ -54,7 +59,8 @@ class KlammBackend(BaseTaskBackend):
     @cached_property
     def connection(self) -> Connection:
         """The queues. It raises `KafkaConfigurationError` for an unknown option, which `check` reports first."""
-        return _connections.setdefault(repr(self._connection_arguments), Connection(**self._connection_arguments))
+        arguments = self._connection_arguments
+        return _connections.setdefault(repr(arguments), TracedConnection(**arguments))
 
     @property
     def supports_get_result(self) -> bool:
@@ -78,16 +84,18 @@ class KlammBackend(BaseTaskBackend):
         result = self._new_result(task, Message(task.module_path, args, kwargs, _new_id(), timezone.now(), None))
         message = Message.of(result)._replace(send_id=_new_id())
         value = message.encode().encode()
+        trace_context = traces.current_context()  # the caller's span may have ended before the task is sent
+        headers = [(name, text.encode()) for name, text in trace_context.items()]
         Message.decode(value)  # like the next line, it raises now what would otherwise fail after the commit
-        self.connection.check(task.queue_name, value, at=_due_at(message))
+        self.connection.check(task.queue_name, value, at=_due_at(message), headers=headers)
 
         results = self.results
         if results is None:
-            after_commit(self._database, partial(self._send_and_announce, result, message))
+            after_commit(self._database, partial(self._send_and_announce, result, message, trace_context))
         elif results.database() == self._database:
-            self._store_and_send(results, result)
+            self._store_and_send(results, result, trace_context)
         else:
-            after_commit(self._database, partial(self._store_and_send, results, result))
+            after_commit(self._database, partial(self._store_and_send, results, result, trace_context))
         return result
 
     def enqueue_tick(self, entry: Entry, tick: datetime) -> None:
@@ -98,12 +106,13 @@ class KlammBackend(BaseTaskBackend):
         if (row := self.results.add_if_new(result)) is not None:
             self._send_row_and_announce(row, result)
 
-    def send(self, queue: str, message: Message) -> None:
+    def send(self, queue: str, message: Message, trace_context: TraceContext) -> None:
         """Sends a message, and waits until the brokers have stored it.
 
         :raises KafkaError: it may or may not be stored
         """
-        self.connection.send(queue, message.encode().encode(), at=_due_at(message))
+        with traces.continuing(trace_context):
+            self.connection.send(queue, message.encode().encode(), at=_due_at(message))
 
     def get_result(self, result_id: str) -> TaskResult:
         """Returns the stored result of a task.
@@ -156,6 +165,25 @@ class KlammBackend(BaseTaskBackend):
             raise ImproperlyConfigured(f'{name} needs "{RESULTS_APP}" in INSTALLED_APPS, which notes each run')
         return [Entry.parse(self.alias, name, value) for name, value in self._schedule.items()]
 
+    def final_errors(self) -> tuple[type[Exception], ...]:
+        """Returns the exceptions of the option `reject_on`, and imports their modules.
+
+        :raises ImproperlyConfigured: names the first mistake
+        """
+        rule = f'reject_on of TASKS[{self.alias!r}] must list the paths of exceptions, as in ["builtins.KeyError"]'
+        if not isinstance(self._reject_on, list | tuple):
+            raise ImproperlyConfigured(rule)
+        error_classes = []
+        for path in self._reject_on:
+            try:
+                found = import_string(path) if isinstance(path, str) else None
+            except ImportError as error:
+                raise ImproperlyConfigured(f"{rule}: {error}") from None
+            if not isinstance(found, type) or not issubclass(found, Exception):
+                raise ImproperlyConfigured(f"{rule}, but it has {path!r}")
+            error_classes.append(found)
+        return tuple(error_classes)
+
     def check(self, **kwargs: Any) -> Iterator[checks.Error]:
         """Yields the mistakes in `OPTIONS`, for Django's system checks."""
         if self._database is not None and self._database not in list(connections):
@@ -165,6 +193,7 @@ class KlammBackend(BaseTaskBackend):
             yield checks.Error(f"the database of {RESULTS_APP} must have AUTOCOMMIT", id="klamm.E001")
         try:
             self.schedule()
+            self.final_errors()
         except ImproperlyConfigured as error:
             yield checks.Error(str(error), id="klamm.E002")
         try:
@@ -173,17 +202,37 @@ class KlammBackend(BaseTaskBackend):
                 connection.topic(queue)
         except KafkaConfigurationError as error:
             yield checks.Error(f"TASKS[{self.alias!r}]: {error}", id="klamm.E003")
+        for other in task_backends.all():
+            if isinstance(other, KlammBackend) and other.alias < self.alias and self._shares_a_queue_with(other):
+                message = (
+                    f"TASKS[{other.alias!r}] and TASKS[{self.alias!r}] use the same queue, so each would run the "
+                    "other's tasks and change their retries"
+                )
+                hint = 'Give one of them its own "prefix" in OPTIONS, or other QUEUES.'
+                yield checks.Error(message, hint=hint, id="klamm.E004")
 
-    def _store_and_send(self, results: "type[StoredResult]", result: TaskResult) -> None:
-        row = results.add(result)
+    def _shares_a_queue_with(self, other: "KlammBackend") -> bool:
+        servers = self.options.get("bootstrap_servers")
+        other_servers = other.options.get("bootstrap_servers")
+        if servers and other_servers and servers != other_servers:  # the environment could name either cluster
+            return False
+        prefix: str = self.options.get("prefix", "")
+        other_prefix: str = other.options.get("prefix", "")
+        if not self.queues or not other.queues:  # an empty QUEUES allows every name
+            return prefix == other_prefix
+        topics = {prefix + queue for queue in self.queues}
+        return any(other_prefix + queue in topics for queue in other.queues)
+
+    def _store_and_send(self, results: "type[StoredResult]", result: TaskResult, trace_context: TraceContext) -> None:
+        row = results.add(result, trace_context)
         after_commit(results.database(), partial(self._send_row_and_announce, row, result))
 
     def _send_row_and_announce(self, row: "StoredResult", result: TaskResult) -> None:
         row.try_to_send(self.send)
         signals.task_enqueued.send(type(self), task_result=result)
 
-    def _send_and_announce(self, result: TaskResult, message: Message) -> None:
-        self.send(result.task.queue_name, message)
+    def _send_and_announce(self, result: TaskResult, message: Message, trace_context: TraceContext) -> None:
+        self.send(result.task.queue_name, message, trace_context)
         signals.task_enqueued.send(type(self), task_result=result)
 
     def _new_result(self, task: Task, message: Message) -> TaskResult:

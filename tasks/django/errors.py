@@ -39,3 +39,14 @@ def task_error(error: BaseException) -> TaskError:
     """Returns the entry of a result's `errors` for an exception."""
     path = f"{type(error).__module__}.{type(error).__qualname__}"
     return TaskError(exception_class_path=path, traceback="".join(format_exception(error)))
+
+
+def summary(error: TaskError) -> str:
+    """Returns the line of a traceback that names the exception. It is not the last if the message has several lines."""
+    name: str = error.exception_class_path.removeprefix("builtins.").removeprefix("__main__.")
+    lines: list[str] = error.traceback.splitlines()
+    for line in reversed(lines):
+        text = line.removeprefix("  | ")  # the margin of an exception group
+        if text.partition(":")[0] == name:
+            return text
+    return name

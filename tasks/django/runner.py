@@ -17,10 +17,12 @@ from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
 
+from . import sentry, traces
 from .backend import KlammBackend
-from .errors import Postpone, Reject, task_error
+from .errors import Postpone, Reject, summary, task_error
 from .library_names import normalize_json, set_return_value, update
 from .message import MALFORMED, Message, import_tasks, parse_time
+from .pools import release_pooled_connections
 
 logger = logging.getLogger(__name__)
 
@@ -42,7 +44,14 @@ class Attempt(NamedTuple):
     is_last: bool
     worker_id: str
     began_at: str  # in ISO format
+    trace_context: traces.TraceContext
     value: bytes
+
+    def worker_ids(self, stored_ids: list[str]) -> list[str]:
+        """Returns an id for each attempt up to this one, because Django counts them. Unknown ones are empty."""
+        known_ids = stored_ids[: self.number - 1]
+        unknown_ids = [""] * (self.number - 1 - len(known_ids))
+        return [*known_ids, *unknown_ids, self.worker_id]
 
 
 class Action(StrEnum):
@@ -67,7 +76,7 @@ class Runner:
     """Runs the tasks of one backend. Several threads may use it.
 
     :param before_storing: called when a task has ended, if its result must still be stored
-    :raises ImproperlyConfigured: the schedule is not valid
+    :raises ImproperlyConfigured: the schedule or `reject_on` is not valid
     """
 
     def __init__(self, backend: KlammBackend, before_storing: Callable[[], object] = lambda: None) -> None:
@@ -75,9 +84,10 @@ class Runner:
         self._before_storing = before_storing
         import_tasks()
         backend.schedule()  # which imports its tasks
+        self._final_errors = backend.final_errors()
 
     def run(self, attempt: Attempt) -> Outcome:
-        """Runs the task of a job, unless it has succeeded before, was cancelled, or was sent twice."""
+        """Runs the task of a job, unless it has succeeded before, was cancelled, was sent twice, or is superseded."""
         return self._run(attempt, self._call)
 
     def record_failure(self, attempt: Attempt, error: Exception) -> Outcome:
@@ -89,15 +99,21 @@ class Runner:
         return self._run(attempt, fail)
 
     def _run(self, attempt: Attempt, call: Callable[[TaskResult], object]) -> Outcome:
-        message = None
         try:
-            try:
-                message = Message.decode(attempt.value)
-                result = self._backend.result_of(attempt.queue, message)
-            except (*MALFORMED, InvalidTask) as error:
-                raise Reject(f"not a task of Django: {error}") from None
-            if not self._backend.may_run(result.task):
-                raise Reject(f"strict_queues: {message.task} is not declared for the queue {attempt.queue}")
+            message = Message.decode(attempt.value)
+        except MALFORMED as error:
+            return self._fail_without_run(attempt, None, _not_a_task(error))
+        with (
+            sentry.attempt_scope(attempt.queue, message, attempt.number),
+            traces.attempt_span(attempt.trace_context, message, attempt.number),
+        ):
+            return self._run_if_needed(attempt, message, call)
+
+    def _run_if_needed(self, attempt: Attempt, message: Message, call: Callable[[TaskResult], object]) -> Outcome:
+        try:
+            result = self._new_result(attempt.queue, message)
+            if self._is_superseded(attempt, message):
+                return self._end_superseded(message, result)
             must_run = self._with_database(partial(self._begin, attempt, message, result), _BRIEF_SECONDS_MAX)
         except _DATABASE_UNAVAILABLE as error:
             logger.error("task_waits queue=%s: the database of the results does not work. %s", attempt.queue, error)
@@ -107,7 +123,32 @@ class Runner:
         if not must_run:
             logger.info("task_skipped id=%s: it has succeeded, was cancelled, or was sent twice", result.id)
             return Outcome(Action.ACCEPT)
+        return self._call_and_finish(attempt, message, result, call)
 
+    def _new_result(self, queue: str, message: Message) -> TaskResult:
+        try:
+            result = self._backend.result_of(queue, message)
+        except (*MALFORMED, InvalidTask) as error:
+            raise _not_a_task(error) from None
+        if not self._backend.may_run(result.task):
+            raise Reject(f"strict_queues: {message.task} is not declared for the queue {queue}")
+        return result
+
+    def _is_superseded(self, attempt: Attempt, message: Message) -> bool:
+        """Retries go before newer jobs, so those of all the ticks of a failing task would starve its queue."""
+        results = self._backend.results
+        if results is None or attempt.number == 1:  # a tick that somebody retries by hand begins at 1 again
+            return False
+        return self._with_database(partial(results.is_superseded, attempt.queue, message), _BRIEF_SECONDS_MAX)
+
+    def _end_superseded(self, message: Message, result: TaskResult) -> Outcome:
+        result.refresh()
+        rejection = Reject(f"not retried, because a newer tick exists: {summary(result.errors[-1])}")
+        return self._finish(message, result, TaskResultStatus.FAILED, _after_error(rejection))
+
+    def _call_and_finish(
+        self, attempt: Attempt, message: Message, result: TaskResult, call: Callable[[TaskResult], object]
+    ) -> Outcome:
         try:
             set_return_value(result, call(result))
         except Postpone as postponed:
@@ -115,7 +156,10 @@ class Runner:
             return self._finish(message, result, TaskResultStatus.READY, outcome)
         except Exception as error:
             result.errors.append(task_error(error))
+            _report(error)
             outcome = _after_error(error)
+            if isinstance(error, self._final_errors):
+                outcome = outcome._replace(action=Action.REJECT)
             if attempt.is_last or outcome.action is Action.REJECT:
                 # In this block, so that Django's own receiver of task_finished logs the traceback.
                 return self._finish(message, result, TaskResultStatus.FAILED, outcome)
@@ -151,19 +195,20 @@ class Runner:
         if result.status == TaskResultStatus.SUCCESSFUL:  # only its acknowledgement was lost
             return False
 
-        # Django counts attempts by these ids. Those of earlier workers are known only if results are stored.
-        known_ids = result.worker_ids[: attempt.number - 1]
-        unknown_ids = [""] * (attempt.number - 1 - len(known_ids))
         began_at = parse_time(attempt.began_at)
         update(
             result,
             status=TaskResultStatus.RUNNING,
-            worker_ids=[*known_ids, *unknown_ids, attempt.worker_id],
+            worker_ids=attempt.worker_ids(result.worker_ids),
             started_at=result.started_at or began_at,
             last_attempted_at=began_at,
             finished_at=None,
         )
-        return results is None or results.begin(result, message.send_id, is_last_attempt=attempt.is_last)
+        if results is None:
+            return True
+        must_run = results.begin(result, message.send_id, is_last_attempt=attempt.is_last)
+        release_pooled_connections()  # the task may take long, and need none
+        return must_run
 
     def _finish(
         self,
@@ -190,19 +235,22 @@ class Runner:
 
     def _fail_unstored(self, message: Message, result: TaskResult, error: Exception) -> Outcome:
         rejection = Reject(f"the task has run, but its result could not be stored: {error}")
+        _report(rejection)
         set_return_value(result, None)
         result.errors.append(task_error(rejection))
         return self._finish(message, result, TaskResultStatus.FAILED, _after_error(rejection), _BRIEF_SECONDS_MAX)
 
     def _fail_without_run(self, attempt: Attempt, message: Message | None, error: Exception) -> Outcome:
         """Ends an attempt whose task is malformed, forbidden or unknown. A newer worker may know an unknown one."""
+        _report(error)
         outcome = _after_error(error)
         is_final = attempt.is_last or outcome.action is Action.REJECT
         fate = "becomes a dead letter" if is_final else "will be tried again"
         logger.error("task_not_run queue=%s attempt=%d: it %s. %s", attempt.queue, attempt.number, fate, outcome.reason)
-        if is_final and message is not None and (results := self._backend.results) is not None:
+        if message is not None and (results := self._backend.results) is not None:
+            store = partial(results.fail_without_run, attempt, message, error, is_final=is_final)
             try:
-                self._with_database(partial(results.fail_job, attempt.queue, message, error), _BRIEF_SECONDS_MAX)
+                self._with_database(store, _BRIEF_SECONDS_MAX)
             except Exception:
                 logger.exception("result_not_stored id=%r", message.id)
         return outcome
@@ -233,6 +281,18 @@ class Runner:
                     logger.warning("results_unavailable: trying again for %d s. %s", seconds_max, error)
                 if failure_count >= 2:
                     time.sleep(_PAUSE_SECONDS)
+
+
+def _not_a_task(error: Exception) -> Reject:
+    return Reject(f"not a task of Django: {error}")
+
+
+def _report(error: Exception) -> None:
+    try:
+        sentry.report(error)
+        traces.report(error, _text_of(error))
+    except Exception:  # as for an exception with a broken __str__; the attempt must still get its result
+        logger.exception("failure_not_reported")
 
 
 def _after_error(error: Exception) -> Outcome:

@@ -76,6 +76,11 @@ class Entry(NamedTuple):
         return f"{TICK_PREFIX}{tick:%Y%m%dT%H%M%SZ}-{digest[:32]}"
 
 
+def entry_digest(tick_id: str) -> str:
+    """Returns the end of a tick's id, which all ticks of its entry share. Their ids sort by time."""
+    return tick_id.rpartition("-")[2]
+
+
 def _import_task(path: object, backend_alias: str) -> Task:
     task = import_string(path) if isinstance(path, str) else None
     if not isinstance(task, Task):

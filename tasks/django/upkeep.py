@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Final
 from django.db import connections
 from django.utils import timezone
 
+from . import sentry, traces
 from .backend import KlammBackend
+from .pools import release_pooled_connections
 from .schedule import Entry
 
 if TYPE_CHECKING:
@@ -65,6 +67,7 @@ class Upkeep:
         def repeat(action: Callable[[], object]) -> None:
             while not has_stopped.wait(_INTERVAL_SECONDS):
                 action()
+                release_pooled_connections()
             connections.close_all()
 
         def run_unless_stopping() -> None:
@@ -118,7 +121,8 @@ class Upkeep:
 
     def _try(self, step: str, action: Callable[[], object]) -> None:
         try:
-            action()
+            with sentry.suppressed(), traces.suppressed():  # an idle worker would make several traces a second
+                action()
         except Exception as error:  # noqa: BLE001 - the outermost loop of this thread
             connections.close_all()  # the database may have been restarted
             if self._errors.get(step) != type(error).__name__:  # an outage must not fill the log

@@ -11,6 +11,7 @@ from django.tasks.exceptions import InvalidTaskBackend
 from django.utils import timezone
 
 from ...client import Job
+from . import traces
 from .backend import KlammBackend
 from .commits import run_committed_in_test
 from .message import MALFORMED, Message
@@ -50,7 +51,7 @@ class Worker:
     :param stack: closes the worker's clients
     :param is_test: refuse any cluster but a test cluster
     :raises InvalidTaskBackend: the backend, a queue or the cluster is not one that the worker may use
-    :raises ImproperlyConfigured: the schedule is not valid
+    :raises ImproperlyConfigured: the schedule or `reject_on` is not valid
     """
 
     def __init__(self, alias: str, queues: Collection[str], stack: ExitStack, *, is_test: bool = False) -> None:
@@ -86,11 +87,18 @@ class Worker:
 
     def handle(self, queue: str, job: Job, run: Callable[[Attempt], Outcome]) -> TaskResult | None:
         """Calls `run` for a job, and gives the job its outcome. Returns the result, if it was made in this process."""
-        began_at = timezone.now().isoformat()
-        attempt = Attempt(queue, job.delivery_count, job.is_last_attempt, self._id, began_at, job.value or b"")
         self._running.add(job)
         try:
             with job:  # after an unexpected exception, it logs that and releases the job
+                attempt = Attempt(
+                    queue=queue,
+                    number=job.delivery_count,
+                    is_last=job.is_last_attempt,
+                    worker_id=self._id,
+                    began_at=timezone.now().isoformat(),
+                    trace_context=traces.current_context(),
+                    value=job.value or b"",
+                )
                 outcome = run(attempt)
                 _settle(job, outcome)
                 return outcome.result

@@ -14,7 +14,14 @@ from harness.repository import ROOT
 
 _UV: Final = Path(sys.executable).with_name("uv")
 _NEWER: Final = ("3.12", "3.13", "3.14", "3.15")
-_TOOLS: Final = ("gunicorn", "opentelemetry-exporter-otlp", "psycopg[binary,pool]", "pytest-django", "redis")
+_TOOLS: Final = (
+    "gunicorn",
+    "opentelemetry-exporter-otlp",
+    "psycopg[binary,pool]",
+    "pytest-django",
+    "redis",
+    "sentry-sdk",
+)
 
 
 class NoPythonForDjangoError(Exception):

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 from django.contrib import admin, messages
 from django.contrib.admin.utils import display_for_value
@@ -15,18 +15,54 @@ from django.utils.html import format_html, format_html_join
 from django.utils.text import Truncator
 
 from ..backend import KlammBackend
+from ..errors import summary
 from ..library_names import RETURN_VALUE
 from ..message import parse_time
-from .models import State, StoredResult
+from .models import IS_FAILING, State, StoredResult
+
+_FAILING: Final = "FAILING"
+
+
+class StateFilter(admin.SimpleListFilter):
+    """Offers each state, and the tasks that are still being retried."""
+
+    title = "state"
+    parameter_name = "state__exact"
+
+    def lookups(self, request: HttpRequest, model_admin: admin.ModelAdmin) -> list[tuple[str, str]]:
+        return [*State.choices, (_FAILING, "Being retried")]
+
+    def queryset(self, request: HttpRequest, rows: QuerySet) -> QuerySet:
+        if self.value() == _FAILING:
+            return rows.filter(IS_FAILING)
+        return rows.filter(state=self.value()) if self.value() else rows
+
+
+class QueueFilter(admin.SimpleListFilter):
+    """Offers the queues in the settings. Django's own filter would read the whole table to find them."""
+
+    title = "queue"
+    parameter_name = "queue"
+
+    def lookups(self, request: HttpRequest, model_admin: admin.ModelAdmin) -> list[tuple[str, str]]:
+        backends = [backend for backend in task_backends.all() if isinstance(backend, KlammBackend)]
+        queues = {queue for backend in backends for queue in backend.queues}
+        if self.value():  # Django ignores a filter without choices, as with an empty QUEUES
+            queues.add(self.value())
+        return [(queue, queue) for queue in sorted(queues)]
+
+    def queryset(self, request: HttpRequest, rows: QuerySet) -> QuerySet:
+        return rows.filter(queue=self.value()) if self.value() else rows
 
 
 @admin.register(StoredResult)
 class TaskAdmin(admin.ModelAdmin):
     """Nobody can add, edit or delete a row here, because workers rely on it. The right to change allows the actions."""
 
-    list_display = ("task", "shown_state", "queue", "enqueued_at", "attempts", "last_error")
-    list_filter = ("state", "queue")
-    search_fields = ("=id", "task")
+    list_display = ("shown_task", "shown_state", "queue", "enqueued_at", "attempts", "last_error")
+    list_filter = (StateFilter, QueueFilter)
+    search_fields = ("task",)
+    search_help_text = "Enter a complete id, or a part of a task's path."
     ordering = ("-used_at",)
     show_full_result_count = False  # the table may have millions of rows
     actions = ("retry", "cancel")
@@ -44,6 +80,14 @@ class TaskAdmin(admin.ModelAdmin):
         "return_value",
         "tracebacks",
     )
+
+    def get_search_results(self, request: HttpRequest, rows: QuerySet, term: str) -> tuple[QuerySet, bool]:
+        """Looks an id up by the primary key. Django's own search ignores case, so it would read the whole table."""
+        with_id = rows.filter(id=term.strip())
+        if "-" in term or with_id.exists():  # Klamm's ids have hyphens, and paths have none
+            return with_id, False
+        found, may_have_duplicates = super().get_search_results(request, rows, term)
+        return found, may_have_duplicates
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False
@@ -80,15 +124,23 @@ class TaskAdmin(admin.ModelAdmin):
                     self.log_change(request, row, f"{verb}.")
             except InvalidTaskBackend as error:
                 rule = str(error)
-        summary = f"{verb} {changed_count} of {len(selected)}"
+        report = f"{verb} {changed_count} of {len(selected)}"
         if changed_count == len(selected):
-            self.message_user(request, f"{summary}.", messages.SUCCESS)
+            self.message_user(request, f"{report}.", messages.SUCCESS)
         else:
-            self.message_user(request, f"{summary}, because {rule}.", messages.WARNING)
+            self.message_user(request, f"{report}, because {rule}.", messages.WARNING)
+
+    @admin.display(description="task", ordering="task")
+    def shown_task(self, row: StoredResult) -> str:
+        return _wrapped(row.task)
 
     @admin.display(description="state", ordering="state")
     def shown_state(self, row: StoredResult) -> str:
-        return str(State(row.state).label) if row.send_at is None else "Ready, not sent yet"
+        if row.send_at is not None:
+            return "Ready, not sent yet"
+        if row.state == State.READY and row.errors:
+            return "Waiting for a retry"
+        return str(State(row.state).label)
 
     def arguments(self, row: StoredResult) -> str:
         return _as_json({"args": row.message.args, "kwargs": row.message.kwargs})
@@ -112,13 +164,12 @@ class TaskAdmin(admin.ModelAdmin):
         return _as_json(row.details[RETURN_VALUE]) if row.state == State.SUCCESSFUL else "-"
 
     def last_error(self, row: StoredResult) -> str:
-        errors = row.details["errors"]
-        last_line = errors[-1]["traceback"].strip().rpartition("\n")[2] if errors else "-"
-        return _printable(Truncator(last_line).chars(100))
+        errors = row.errors
+        return _wrapped(Truncator(summary(errors[-1])).chars(200)) if errors else "-"
 
     @admin.display(description="errors, newest first")
     def tracebacks(self, row: StoredResult) -> str:
-        tracebacks = [(_printable(error["traceback"]),) for error in reversed(row.details["errors"])]
+        tracebacks = [(_printable(error.traceback),) for error in reversed(row.errors)]
         return format_html_join("", '<pre style="white-space: pre-wrap">{}</pre>', tracebacks) or "-"
 
 
@@ -127,6 +178,11 @@ def _retry(row: StoredResult) -> bool:
     if not isinstance(backend, KlammBackend):
         raise InvalidTaskBackend(f"the backend {row.backend!r} is no longer Klamm's")
     return backend.retry(row)
+
+
+def _wrapped(text: str) -> str:
+    """Lets a long path break, so that it does not push the last column out of the window."""
+    return str(format_html('<span style="overflow-wrap: anywhere">{}</span>', _printable(text)))
 
 
 def _as_json(value: Any) -> str:

@@ -32,10 +32,12 @@ from django.utils import timezone
 
 from ....client import KafkaError, MessageSizeTooLargeError
 from ....proto.delays import DELAY_MS_MAX
-from ..errors import Cancelled, WorkerLost, task_error
+from ..errors import Cancelled, WorkerLost, summary, task_error
 from ..library_names import RETURN_VALUE, set_return_value, update
 from ..message import ID_LENGTH_MAX, Message, parse_time
-from ..schedule import TICK_AGE_MAX, TICK_PREFIX
+from ..runner import Attempt
+from ..schedule import TICK_AGE_MAX, TICK_PREFIX, entry_digest
+from ..traces import TraceContext
 
 logger = logging.getLogger(__name__)
 
@@ -44,9 +46,14 @@ SEND_TIME: Final = timedelta(seconds=5)
 SILENCE_MAX: Final = timedelta(minutes=1)
 """An attempt is lost if its worker has not confirmed it for this long."""
 
+IS_FAILING: Final = models.Q(state__in=("READY", "RUNNING")) & ~models.Q(data__contains='"errors": []')
+"""Selects the tasks that have an error but have not ended. Arguments cannot match, because their quotes are escaped."""
+
+_PRUNE_BATCH_ROWS: Final = 500
+"""Django loads the rows that it deletes if the site has a receiver of `post_delete` for all models."""
 _TIMES: Final = ("started_at", "last_attempted_at", "finished_at")
 
-Send = Callable[[str, Message], None]
+Send = Callable[[str, Message, TraceContext], None]
 """Sends a message to a queue, or raises a `KafkaError`."""
 
 
@@ -92,6 +99,11 @@ class StoredResult(models.Model):
         """The task with its arguments."""
         return Message.decode(self.details["message"])
 
+    @property
+    def errors(self) -> list[TaskError]:
+        """The errors of its attempts, oldest first."""
+        return [TaskError(**fields) for fields in self.details["errors"]]
+
     @classmethod
     def database(cls) -> str:
         """Returns the alias of the database with this table."""
@@ -108,7 +120,7 @@ class StoredResult(models.Model):
         update(
             result,
             status=TaskResultStatus(details["status"]),
-            errors=[TaskError(**fields) for fields in details["errors"]],
+            errors=self.errors,
             worker_ids=details["worker_ids"],
             **{name: parse_time(details[name]) for name in _TIMES},
         )
@@ -123,15 +135,20 @@ class StoredResult(models.Model):
         """
         now = timezone.now()
         old = cls.rows().filter(used_at__lt=now - timedelta(days=days), send_at=None, lost_at=None)
-        count, _ = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX).delete()
-        return int(count)
+        old = old.exclude(id__startswith=TICK_PREFIX, used_at__gt=now - TICK_AGE_MAX)
+        deleted_count = 0
+        while ids := list(old.order_by("used_at").values_list("id", flat=True)[:_PRUNE_BATCH_ROWS]):
+            count, _ = old.filter(id__in=ids).delete()
+            deleted_count += count
+        return deleted_count
 
     # --- sending -----------------------------------------------------------------------------------------------------
 
     @classmethod
-    def add(cls, result: TaskResult) -> Self:
+    def add(cls, result: TaskResult, trace_context: TraceContext) -> Self:
         """Stores a new task, which the caller should send after the commit."""
-        row: Self = cls.rows().create(id=result.id, send_at=timezone.now() + SEND_TIME, **_columns(result))
+        columns = _columns(result, trace_context=trace_context)
+        row: Self = cls.rows().create(id=result.id, send_at=timezone.now() + SEND_TIME, **columns)
         return row
 
     @classmethod
@@ -165,8 +182,9 @@ class StoredResult(models.Model):
                 row._send(send)
 
     def _send(self, send: Send) -> None:
+        message = self.message._replace(send_id=str(uuid.uuid4()))
         try:
-            send(self.queue, self.message._replace(send_id=str(uuid.uuid4())))
+            send(self.queue, message, self.details.get("trace_context", {}))
         except MessageSizeTooLargeError as error:  # for the topic, whose limit `enqueue` does not know
             if self.fail(error):
                 logger.error("task_not_sent id=%s path=%s: it has failed. %s", self.id, self.task, error)
@@ -193,10 +211,27 @@ class StoredResult(models.Model):
         cls._runnable(result.id, result.task.queue_name, send_id).update(lost_at=None, **_columns(result))
 
     @classmethod
-    def fail_job(cls, queue: str, message: Message, error: Exception) -> None:
-        """Fails the task of a job that has become a dead letter without a run, for example because it is unknown."""
-        for row in cls._runnable(message.id, queue, message.send_id):
-            row.fail(error)
+    def fail_without_run(cls, attempt: Attempt, message: Message, error: Exception, *, is_final: bool) -> None:
+        """Stores an attempt that could not call its task, for example because the task is unknown."""
+        status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
+        for row in cls._runnable(message.id, attempt.queue, message.send_id):
+            details = {
+                "status": status,
+                "errors": row._errors_with(error),
+                "worker_ids": attempt.worker_ids(row.details["worker_ids"]),
+                "last_attempted_at": attempt.began_at,
+                "finished_at": timezone.now() if is_final else None,
+            }
+            row._replace(details, state=status, send_id=message.send_id, send_at=None, lost_at=None)
+
+    @classmethod
+    def is_superseded(cls, queue: str, message: Message) -> bool:
+        """Returns True if this is a tick that waits for a retry, and its entry has a newer tick."""
+        if not message.id.startswith(TICK_PREFIX):
+            return False
+        waiting = cls._runnable(message.id, queue, message.send_id).filter(IS_FAILING, state=State.READY)
+        newer = cls.rows().filter(id__gt=message.id, id__startswith=TICK_PREFIX, id__endswith=entry_digest(message.id))
+        return bool(waiting.exists() and newer.exists())
 
     @classmethod
     def _runnable(cls, result_id: str, queue: str, send_id: str) -> models.QuerySet:
@@ -236,7 +271,7 @@ class StoredResult(models.Model):
         return self._replace(details, state=State.READY, send_id="", send_at=timezone.now() + SEND_TIME)
 
     def _errors_with(self, error: Exception) -> list[dict[str, str]]:
-        return [*self.details["errors"], asdict(task_error(error))]
+        return _stored_errors([*self.errors, task_error(error)])
 
     def _replace(self, details: dict[str, Any], **columns: Any) -> bool:
         """Changes this row, unless somebody else has done so since it was read."""
@@ -249,12 +284,16 @@ class StoredResult(models.Model):
         return True
 
 
-def _columns(result: TaskResult, *, is_last_attempt: bool = False) -> dict[str, Any]:
+def _columns(
+    result: TaskResult, *, is_last_attempt: bool = False, trace_context: TraceContext | None = None
+) -> dict[str, Any]:
     task = result.task
     details = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", RETURN_VALUE)}
-    details["errors"] = [asdict(error) for error in result.errors]
+    details["errors"] = _stored_errors(result.errors)
     details["is_last_attempt"] = is_last_attempt
     details["message"] = Message.of(result).encode()
+    if trace_context:  # only until the first attempt, because the job carries it from then on
+        details["trace_context"] = trace_context
     return {
         "data": json.dumps(details, default=str),
         "used_at": _used_at(task.run_after),
@@ -263,6 +302,14 @@ def _columns(result: TaskResult, *, is_last_attempt: bool = False) -> dict[str, 
         "backend": result.backend,
         "queue": task.queue_name,
     }
+
+
+def _stored_errors(errors: list[TaskError]) -> list[dict[str, str]]:
+    """Keeps the tracebacks of the first error and the last two, because twenty of them can take over 100 KB."""
+    stored = [asdict(error) for error in errors]
+    for index in range(1, len(errors) - 2):
+        stored[index]["traceback"] = summary(errors[index])
+    return stored
 
 
 def _used_at(run_after: datetime | None) -> datetime:

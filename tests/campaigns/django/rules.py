@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from campaigns.django.journal import TICK_SECONDS, Event, Step
 
 SUCCESSFUL: Final = "SUCCESSFUL"
+LOST: Final = "FAILED with WorkerLost"
 _TICK_PREFIX: Final = "tick-"
 
 
@@ -68,6 +69,7 @@ def counts(history: History) -> dict[str, int]:
         "requests killed before the commit": len(_tasks_with(history, Step.ENQUEUED) - committed - rolled_back),
         "requests killed after the commit": len(committed - _tasks_with(history, Step.RESPONDED)),
         "ticks": len(_tick_ids(history)),
+        "killed ticks that a newer one replaced": sum(_is_superseded(history, task_id) for task_id in history.states),
         "runs": sum(event.step is Step.BEGAN for event in history.events),
         **{f"repeats {cause}": causes[cause] for cause in Cause},
     }
@@ -83,10 +85,21 @@ def tick_time(task_id: str) -> datetime | None:
 def _unfinished_tasks(history: History) -> Iterator[str]:
     began = _tasks_with(history, Step.BEGAN)
     for task_id in sorted({*history.committed, *_tick_ids(history)}):
+        if _is_superseded(history, task_id):
+            continue
         if task_id not in began:
             yield f"task {task_id} was committed, but has not run"
         if (state := history.states.get(task_id, "missing")) != SUCCESSFUL:
             yield f"the result of task {task_id} is {state}"
+
+
+def _is_superseded(history: History, task_id: str) -> bool:
+    """Returns True for a tick whose process was killed, and which needs no retry because a newer tick exists."""
+    if history.states.get(task_id) != LOST or tick_time(task_id) is None or task_id == max(_tick_ids(history)):
+        return False
+    killed = {kill.pid for kill in history.kills}
+    events = [event for event in history.events if event.task_id == task_id and event.step is Step.BEGAN]
+    return bool(killed) and all(killed & {event.pid, event.worker_pid} for event in events)
 
 
 def _uncommitted_tasks(history: History) -> Iterator[str]:

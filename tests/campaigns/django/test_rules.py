@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from campaigns.django.journal import Event, Step, append, read_events
-from campaigns.django.rules import SUCCESSFUL, Cause, History, Kill, counts, violations
+from campaigns.django.rules import LOST, SUCCESSFUL, Cause, History, Kill, counts, violations
 
 WORKER = 10
 CHILD = 11
@@ -76,6 +76,16 @@ def test_a_task_must_see_its_row() -> None:
 )
 def test_each_tick_must_have_one_task(ticks: list[str], problem: str) -> None:
     assert violations(history(BEGAN, ticks=ticks)) == [problem]
+
+
+@pytest.mark.parametrize(
+    ("task_id", "killed_pid", "is_allowed"),
+    [(tick(2), CHILD, True), (tick(2), OTHER_CHILD, False), (tick(4), CHILD, False), ("a", CHILD, False)],
+)
+def test_only_a_killed_tick_with_a_newer_one_needs_no_retry(task_id: str, killed_pid: int, is_allowed: bool) -> None:
+    killed = history(BEGAN, kills=[Kill(killed_pid, 20)])
+    found = violations(killed._replace(states={**killed.states, task_id: LOST}))
+    assert found == ([] if is_allowed else [f"the result of task {task_id} is {LOST}"])
 
 
 def test_the_task_of_a_tick_must_run() -> None:

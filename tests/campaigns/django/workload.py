@@ -17,7 +17,7 @@ from klamm.deploy.machine.errors import WaitTimeoutError
 from campaigns.child_process import ChildProcess
 from campaigns.cluster.cluster import Cluster
 from campaigns.django.journal import Step, read_events
-from campaigns.django.rules import SUCCESSFUL, History, Kill, tick_time
+from campaigns.django.rules import LOST, SUCCESSFUL, History, Kill, tick_time
 from campaigns.workload import Options, Report, Workload
 
 WEBS: Final = ("web-a", "web-b")
@@ -137,15 +137,18 @@ class DjangoWorkload(Workload):
         task_ids = self._states().keys()
 
         def have_succeeded() -> bool:
-            succeeded = {task_id for task_id, state in self._states().items() if state == SUCCESSFUL}
+            states = self._states()
+            succeeded = {task_id for task_id, state in states.items() if state == SUCCESSFUL}
+            lost = {task_id for task_id, state in states.items() if state == LOST}  # the rules judge these
             ticks = filter(None, map(tick_time, succeeded))
-            return task_ids <= succeeded and any(tick > now for tick in ticks)
+            return task_ids <= succeeded | lost and any(tick > now for tick in ticks)
 
         what = "the success of all tasks and of a new tick"
         self.cluster.wait_until(have_succeeded, timeout_s=_WAIT_SECONDS_MAX, what=what, poll_s=_QUERY_POLL_SECONDS)
 
     def _states(self) -> dict[str, str]:
-        rows = self._postgres.query(_DATABASE, "SELECT id, state FROM klamm_results_task")
+        state = f"CASE WHEN state = 'FAILED' AND data LIKE '%WorkerLost%' THEN '{LOST}' ELSE state END"
+        rows = self._postgres.query(_DATABASE, f"SELECT id, {state} FROM klamm_results_task")
         return {row[0]: row[1] for row in rows}
 
     def _next_label(self, name: str) -> str:

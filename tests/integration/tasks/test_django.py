@@ -197,6 +197,8 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
     (tmp_path / "mysite" / "urls.py").write_text(sample("django-view"), encoding="utf-8")
     plugin = {"pip install pytest-django": "", "--ds": "-p klamm.testing.pytest_plugin --klamm-brokers 1 --ds"}
     assert "1 passed" in run_shell(sample("django-pytest", plugin), tmp_path, variables)
+    write_files(tmp_path, sample("django-unittest"))
+    assert "Ran 1 test" in run_shell("python manage.py test mails", tmp_path, variables)
 
     with (tmp_path / "mysite" / "settings.py").open("a", encoding="utf-8") as settings:
         settings.write('INSTALLED_APPS += ["klamm.tasks.django.results"]\n' + sample("django-schedule"))
@@ -224,6 +226,77 @@ def test_the_backend_inside_a_site(site: Site) -> None:
 @pytest.mark.timeout(600)
 def test_commits_recurring_tasks_and_the_admin(site: Site, database: None) -> None:
     site.run_cases("database_cases.py")
+
+
+@pytest.mark.timeout(600)
+def test_the_recipes_for_users_of_celery(site: Site) -> None:
+    (site.folder / "two_backends.py").write_text(sample("celery-backends"), encoding="utf-8")
+    (site.folder / "retries.py").write_text(sample("celery-retries"), encoding="utf-8")
+    (site.folder / "reject_on.py").write_text(sample("django-reject-on"), encoding="utf-8")
+    site.run_cases("celery_cases.py")
+
+
+@pytest.mark.timeout(600)
+def test_sentry_and_traces_inside_a_site(site: Site) -> None:
+    site.run_cases("monitoring_cases.py")
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_a_worker_and_its_children_report_to_sentry_and_continue_traces(klamm: Kit, site: Site, database: None) -> None:
+    klamm.queue("default", attempts=1)
+    site.run("python manage.py migrate")
+    with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:
+        settings.write("import monitoring\n")
+    program = "from checks.tasks import *; add.enqueue(1, 2, 9); crash.enqueue()"
+    site.run(f'python manage.py shell -c "{program}"')
+    assert site.start(klamm, "manage.py klamm_worker default --burst --max-tasks 1").wait(timeout_s=WAIT_S) == 0
+
+    events = map(json.loads, (site.folder / "events").read_text(encoding="utf-8").splitlines())
+    failures = sorted((event["transaction"], event["exception"]["values"][-1]["type"]) for event in events)
+    assert failures == [("checks.tasks.add", "ValueError"), ("checks.tasks.crash", "WorkerLost")]
+    spans = [json.loads(line) for line in (site.folder / "spans").read_text(encoding="utf-8").splitlines()]
+    for task in ("add", "crash"):
+        [run] = [span for span in spans if span["name"] == f"run checks.tasks.{task}"]
+        names = {span["name"] for span in spans if span["context"]["trace_id"] == run["context"]["trace_id"]}
+        assert names >= {"send default", "process default"} and run["status"]["status_code"] == "ERROR"
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_a_worker_leaves_the_pool_to_its_tasks(klamm: Kit, site: Site, database: None) -> None:
+    klamm.queue("default")
+    site.run("python manage.py migrate")
+    pool = {"CONN_MAX_AGE": 0, "OPTIONS": {"pool": {"min_size": 1, "max_size": 1}}}
+    schedule = {"checks.tasks.say": {"cron": "* * * * * *", "args": ["tick"]}}
+    with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:
+        settings.write(f'DATABASES["default"] |= {pool}\n')
+        settings.write(f'TASKS["default"]["OPTIONS"] = {{"schedule": {schedule}}}\n')
+    seed(klamm, "checks.tasks.wait", [0])
+    worker = site.start(klamm, "manage.py klamm_worker default --threads 2")
+    klamm.wait_until(lambda: worker.output.partition("began")[2].count("said tick") >= 5)
+    (site.folder / "go").touch()
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_a_statement_timeout_ends_the_query_of_a_task(klamm: Kit, site: Site, database: None) -> None:
+    queue = klamm.queue("default", attempts=1)
+    site.run("python manage.py migrate")
+    seed(klamm, "checks.tasks.query", ["select pg_sleep(600)"])
+    changes = {"290s": "2s", "python": site.python, "300": "300 default --burst 2> log"}
+    run_shell(sample("django-statement-timeout", changes), site.folder)
+    queue.wait_drained()
+    assert "statement timeout" in queue.dead_letters()[0].reason
+
+
+def test_a_second_queue_has_its_own_processes(klamm: Kit, site: Site, checks: None) -> None:
+    with (site.folder / "settings.py").open("a", encoding="utf-8") as settings:
+        settings.write('TASKS["default"]["QUEUES"] = ["default", "urgent"]\n')
+    klamm.queue("default")
+    seed(klamm, "checks.tasks.wait", [0])
+    worker = site.start(klamm, "manage.py klamm_worker")
+    worker.wait_for_output("began")
+    klamm.topic("urgent").seed([{"id": "1", "task": "checks.tasks.say", "args": ["first"], "kwargs": {}}])
+    worker.wait_for_output("said first")
+    (site.folder / "go").touch()
 
 
 def test_results_reach_another_process(klamm: Kit, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

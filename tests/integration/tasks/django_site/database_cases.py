@@ -8,15 +8,19 @@ from unittest import mock
 import pytest
 from checks.tasks import add, change_arguments, leave_autocommit_off, say
 from django.contrib.auth.models import Permission, User
+from django.core.checks import run_checks
 from django.core.management import call_command
 from django.core.management.base import CommandError, SystemCheckError
 from django.db import DatabaseError, DataError, OperationalError, connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
+from django.db.models.signals import post_delete, post_init
 from django.tasks import default_task_backend
+from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 from klamm.client import ConfigResource, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError
 from klamm.tasks.connection import Connection
 from klamm.tasks.django import Cancelled, KlammBackend, WorkerLost, run_due_tasks, upkeep
+from klamm.tasks.django.errors import summary, task_error
 from klamm.tasks.django.library_names import update
 from klamm.tasks.django.results.models import StoredResult
 from klamm.tasks.django.schedule import Entry
@@ -225,6 +229,32 @@ def test_an_attempt_is_lost_only_if_nobody_confirms_it(queue, monkeypatch):
     assert StoredResult.prune(days=-1) == 2
 
 
+def test_only_three_tracebacks_are_stored(klamm):
+    klamm.queue("default", attempts=6)
+    result = add.enqueue(1, 2, failures=9)
+    run_due_tasks("default")
+    result.refresh()
+    assert ["Traceback" in error.traceback for error in result.errors] == [True, False, False, False, True, True]
+    assert [summary(error) for error in result.errors] == [f"ValueError: attempt {number}" for number in range(1, 7)]
+
+
+def test_pruning_does_not_load_all_rows_at_once():
+    StoredResult.objects.bulk_create(StoredResult(id=str(number), used_at=timezone.now()) for number in range(1200))
+    sent_signals = []
+
+    def note(signal, **_):
+        sent_signals.append(signal)
+
+    post_init.connect(note)
+    post_delete.connect(note)
+    try:
+        assert StoredResult.prune(days=0) == 1200
+    finally:
+        post_init.disconnect(note)
+        post_delete.disconnect(note)
+    assert 0 < sent_signals.index(post_delete) <= 500 and not StoredResult.objects.exists()
+
+
 def test_a_task_that_changes_its_arguments_does_not_change_its_result(queue):
     result = change_arguments.enqueue([1, 2, 3], {})
     run_due_tasks()
@@ -311,6 +341,31 @@ def test_each_tick_makes_one_task(queue, settings):
     assert run_due_tasks(now=datetime(2030, 1, 3, 8, 1)) == []
 
 
+def test_a_failed_tick_is_retried_until_its_entry_has_a_newer_one(klamm, settings):
+    queue = klamm.queue("default", attempts=9, backoff_s=600)
+    schedule = {
+        "checks.tasks.add": {"cron": "0 7 * * *", "args": [1, 2, 9]},
+        "checks.tasks.say": {"cron": "0 9 * * *", "args": ["another entry"]},
+    }
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": schedule}}}
+
+    def retries():
+        klamm.time.advance(hours=2)
+        return {result.id: (result.status, result.attempts) for result in run_due_tasks()}
+
+    [first] = run_due_tasks(now=datetime(2030, 1, 1, 7, 0))
+    run_due_tasks(now=datetime(2030, 1, 1, 9, 0))
+    assert retries() == {first.id: ("READY", 2)}
+
+    [second] = run_due_tasks(now=datetime(2030, 1, 2, 7, 0))
+    assert retries() == {first.id: ("FAILED", 2), second.id: ("READY", 2)}
+    klamm.wait_until(queue.dead_letters)
+    assert "ValueError: attempt 2" in queue.dead_letters()[0].reason
+
+    assert default_task_backend.retry(StoredResult.objects.get(id=first.id))
+    assert [(result.id, len(result.errors)) for result in run_due_tasks()] == [(first.id, 3)]
+
+
 def test_a_record_cannot_take_the_id_of_a_tick(klamm, queue, settings):
     entry = {"cron": "0 7 * * *", "args": [1, 2]}
     settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"checks.tasks.add": entry}}}}
@@ -358,6 +413,9 @@ def test_a_new_worker_makes_up_only_for_the_latest_tick():
         ({"schedule": {"checks.tasks.hand_on": {"schedule": "* * * * *"}}}, "'schedule'"),
         ({"schedule": {"checks.tasks.say": {"cron": "* * * * *", "args": [object()]}}}, "object"),
         ({"schedule": ["checks.tasks.hand_on"]}, "dictionary"),
+        ({"reject_on": "builtins.KeyError"}, "reject_on"),
+        ({"reject_on": ["builtins.Missing"]}, "Missing"),
+        ({"reject_on": ["builtins.print"]}, "print"),
         ({"database": "missing"}, "missing"),
         ({"servers": "here"}, "servers"),
         ({"queue_options": {"attempt": 3}}, "attempts"),
@@ -367,6 +425,24 @@ def test_a_mistake_fails_the_system_checks(settings, options, hint):
     settings.TASKS = {"default": BACKEND | {"OPTIONS": options}}
     with pytest.raises(SystemCheckError, match=hint):
         call_command("check")
+
+
+@pytest.mark.parametrize(
+    ("second", "is_refused"),
+    [
+        ({}, True),
+        ({"QUEUES": []}, True),
+        ({"QUEUES": ["fault"], "OPTIONS": {"prefix": "de"}}, True),
+        ({"OPTIONS": {"bootstrap_servers": "here:9192"}}, True),
+        ({"OPTIONS": {"bootstrap_servers": "there:9192"}}, False),
+        ({"OPTIONS": {"prefix": "once."}}, False),
+        ({"QUEUES": ["once"]}, False),
+        ({"BACKEND": "django.tasks.backends.dummy.DummyBackend"}, False),
+    ],
+)
+def test_two_backends_cannot_share_a_queue(settings, second, is_refused):
+    settings.TASKS = {"default": BACKEND | {"OPTIONS": {"bootstrap_servers": "here:9192"}}, "once": BACKEND | second}
+    assert [error.id for error in run_checks() if error.is_serious()] == (["klamm.E004"] if is_refused else [])
 
 
 def test_a_schedule_needs_the_results(settings, monkeypatch):
@@ -395,6 +471,56 @@ def test_the_admin_shows_a_failed_task_and_retries_it(queue, admin_client):
 
     assert "Retried 1 of 2" in act(admin_client, "retry", failed, done).text
     assert [(attempt.id, attempt.attempts) for attempt in run_due_tasks()] == [(failed.id, n) for n in (1, 2, 3)]
+
+
+def listed_ids(client, **parameters):
+    return {row.id for row in client.get(LIST, parameters).context["cl"].result_list}
+
+
+def test_the_admin_finds_the_tasks_that_are_being_retried(klamm, admin_client, monkeypatch):
+    klamm.queue("default", backoff_s=600)
+    failing = add.enqueue('"errors": []', {"errors": []})
+    renamed = say.enqueue("hello")
+    add.enqueue(1, 2)
+    with monkeypatch.context() as patch:
+        patch.delattr("checks.tasks.say")
+        run_due_tasks("default")
+        add.enqueue(3, 4)
+        assert listed_ids(admin_client, state__exact="FAILING") == {failing.id, renamed.id}
+    renamed.refresh()
+    assert (renamed.status, renamed.attempts, renamed.errors[0].exception_class) == ("READY", 1, LookupError)
+
+    klamm.time.advance(hours=1)
+    run_due_tasks("default")
+    renamed.refresh()
+    assert (renamed.status, renamed.attempts) == ("SUCCESSFUL", 2)
+    assert listed_ids(admin_client, state__exact="FAILING") == {failing.id}
+
+
+@pytest.mark.parametrize(
+    ("error", "line"),
+    [
+        (DataError("duplicate key\nDETAIL: it exists"), "django.db.utils.DataError: duplicate key"),
+        (KeyError(), "KeyError"),
+        (ExceptionGroup("both", [KeyError(), OSError()]), "ExceptionGroup: both (2 sub-exceptions)"),
+    ],
+)
+def test_the_last_error_names_the_exception(error, line):
+    with pytest.raises(type(error)):
+        raise error from DataError("its cause")
+    assert summary(task_error(error)) == line
+
+
+def test_the_admin_finds_ids_and_queues_without_reading_every_row(admin_client):
+    with outage():
+        ordinary = add.enqueue(1, 2)
+        urgent = say.using(queue_name="urgent").enqueue("now")
+    for term, expected in ((ordinary.id, {ordinary.id}), ("a-pruned-id", set())):
+        with CaptureQueriesContext(connection) as queries:
+            assert listed_ids(admin_client, q=term) == expected
+        statements = [query["sql"] for query in queries if "klamm_results_task" in query["sql"]]
+        assert statements and all('"id" = ' in statement for statement in statements)
+    assert listed_ids(admin_client, q="tasks.say") == listed_ids(admin_client, queue="urgent") == {urgent.id}
 
 
 def test_the_admin_cancels_only_a_waiting_task(klamm, queue, admin_client):

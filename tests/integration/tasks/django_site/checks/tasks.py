@@ -40,6 +40,12 @@ def misbehave(how):
 
 
 @task
+def query(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+
+
+@task
 def hand_on():
     add.enqueue(1, 2)
 
