@@ -61,6 +61,7 @@ def sink(
     """Copy a topic into an Iceberg table, exactly once.
 
     It goes on where the table ends, until you press Ctrl-C. Several sinks of one table share the topic's partitions.
+    In an upsert, one of them reads all partitions, and the others stand by.
     """
     if (folder is None) == (catalog is None):
         raise typer.BadParameter("give either a folder or --catalog NAME")

@@ -18,7 +18,7 @@ from ..proto.install_advice import install_advice
 from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
 from .interfaces import RecordSource
-from .source import Source
+from .source import ExclusiveAssignor, Source
 
 _LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as https://USER:PASSWORD@HOST:PORT"
 
@@ -80,13 +80,20 @@ class Connection:
             url = self._trusted_url or variable
         self._registry: str | RegistrySettings | None = url
 
-    def source(self, group_id: str | None = None, **tuning: Any) -> AbstractContextManager[RecordSource]:
-        """Returns a new source for a `with` block. `tuning` has further arguments for the SDK's consumer."""
+    def source(
+        self, group_id: str | None = None, *, exclusive: bool = False, **tuning: Any
+    ) -> AbstractContextManager[RecordSource]:
+        """Returns a new source for a `with` block. `tuning` has further arguments for the SDK's consumer.
+
+        :param exclusive: one member of the group gets all partitions of a topic
+        """
         if self.kafka is None:
+            if exclusive:
+                tuning["partition_assignment_strategy"] = [ExclusiveAssignor()]
             return Source(**self.arguments | tuning | {"group_id": group_id})
         from .kafka_source import KafkaSource
 
-        return KafkaSource(self.kafka, group_id)
+        return KafkaSource(self.kafka, group_id, exclusive=exclusive)
 
     def registry(self) -> RegistryClient | None:
         """Returns a client for the schema registry, or None if no registry is known.

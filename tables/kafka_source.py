@@ -6,8 +6,9 @@ for a partition that it does not fetch yet.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -16,6 +17,7 @@ import pyarrow as pa
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
+from ..client.operations.reading import partitions_of
 from ..client.structs import EARLIEST, LATEST, Partition
 from ..proto.access_control import Operation, ResourceType
 from ..proto.errors import error_for
@@ -100,12 +102,18 @@ def named_refusals(kafka: Mapping[str, Any], operation: Operation, topic: str | 
 
 
 class KafkaSource(AbstractContextManager["KafkaSource"]):
-    """A `RecordSource` with the settings `kafka`. Without a `group_id`, it joins no group."""
+    """A `RecordSource` with the settings `kafka`. Without a `group_id`, it joins no group.
 
-    def __init__(self, kafka: Mapping[str, Any], group_id: str | None) -> None:
+    :param exclusive: the member that gets partition 0 of a topic reads all of its partitions, and the others read none.
+        confluent-kafka cannot be given an assignor that would do this.
+    """
+
+    def __init__(self, kafka: Mapping[str, Any], group_id: str | None, *, exclusive: bool = False) -> None:
         self.api_timeout_ms = int(kafka.get("socket.timeout.ms", 60_000))
         self._timeout_s = self.api_timeout_ms / 1000
         self._group_id = group_id
+        self._is_exclusive = exclusive
+        self._accept_assignment: Callable[[], None] | None = None
         self._settings = {**_DEFAULTS, **kafka, **_FIXED}
         if group_id:
             self._settings["group.id"] = group_id
@@ -130,10 +138,17 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     @klamm_errors()
     def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener) -> None:
         def on_assign(_: object, partitions: list[Any]) -> None:
-            self.assign(TopicPartition(partition.topic, partition.partition) for partition in partitions)
+            self._must_assign = True
+            self._accept_assignment = partial(
+                accept, [TopicPartition(each.topic, each.partition) for each in partitions]
+            )
+
+        def accept(partitions: list[TopicPartition]) -> None:
+            self.assign(self._whole_topics(partitions) if self._is_exclusive else partitions)
             listener.on_partitions_assigned(self.assignment())
 
         def give_up(notify: Any) -> None:
+            self._accept_assignment = None
             notify(self.assignment())
             self.assign(())
 
@@ -144,8 +159,14 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             on_lost=lambda *_: give_up(listener.on_partitions_lost),
         )
 
+    def _whole_topics(self, assigned: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Returns all partitions of the topics whose partition 0 is assigned."""
+        topics = [name.topic for name in assigned if name.partition == 0]
+        return partitions_of(self, topics, [])
+
     @klamm_errors()
     def unsubscribe(self) -> None:
+        self._accept_assignment = None
         self._consumer.unsubscribe()
         self.assign(())
 
@@ -224,6 +245,9 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         if self._must_assign:
             self._send_assignment()
         polled = self._consumer.consume(count_max, timeout_ms / 1000)
+        if self._accept_assignment is not None:  # it asks the brokers, and a callback is not repeated after a failure
+            self._accept_assignment()
+            self._accept_assignment = None
         if self._must_assign:  # there was a rebalance, so these messages may be from before it
             return []
 

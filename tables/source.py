@@ -19,6 +19,8 @@ from ..client.batch_consumer import BatchConsumer
 from ..client.consume.collector import without_collector
 from ..client.consume.fetched_records import Polled
 from ..client.operations.reading import POLL_TO_END_MS, Offsets
+from ..client.strategies.assignors import AssignableMember, PartitionCounts
+from ..client.strategies.sticky_assignor import StickyPartitionAssignor
 from ..client.structs import ConsumerRecord, OffsetAndMetadata, OffsetAndTimestamp, Partition
 from ..proto.build_info import IS_COMPILED
 from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
@@ -119,6 +121,23 @@ class Source(AbstractContextManager["Source"]):
 
     def poll(self, timeout_ms: float, max_records: int) -> Mapping[TopicPartition, Sequence[ConsumerRecord]]:
         return self._consumer.poll(timeout_ms, max_records)
+
+
+class ExclusiveAssignor(StickyPartitionAssignor):
+    """Gives all partitions of a topic to one member, which keeps them for as long as it stays in the group."""
+
+    name = "klamm-exclusive"
+
+    def assign(
+        self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
+    ) -> dict[str, list[TopicPartition]]:
+        first_partitions = super().assign(dict.fromkeys(partition_counts, 1), members)
+        return {
+            member_id: [
+                TopicPartition(topic, number) for topic, _ in firsts for number in range(partition_counts[topic])
+            ]
+            for member_id, firsts in first_partitions.items()
+        }
 
 
 def _from_records(polled: Polled) -> pa.RecordBatch | None:

@@ -34,6 +34,7 @@ from pyiceberg.table.update.schema import UpdateSchema
 
 from .catalog import file_id
 from .columns import arrow_columns, conformed, fitted
+from .key_bounds import bounds_properties, may_have_any
 from .library_names import (
     OpenTransaction,
     SnapshotProducer,
@@ -98,6 +99,14 @@ class Change(OpenTransaction):
         """Returns the table's data files, each with the delete files that apply to it."""
         return list(DataScan(self.table_metadata, self.table.io).plan_files())
 
+    def files_for_keys(self, column: str, ids: pa.Array) -> list[FileScanTask]:
+        """Returns those of `files` that may have one of these ids of keys in a column, or a null."""
+        tasks = self.files()
+        if not tasks:  # the column comes with the first rows
+            return []
+        field_id = self.table_metadata.schema().find_field(column).field_id
+        return [task for task in tasks if may_have_any(task.file, field_id, ids)]
+
     def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
         """Returns the rows of files that are not deleted, by default with all columns."""
         schema = self.table_metadata.schema().select(*columns) if columns else self.table_metadata.schema()
@@ -152,6 +161,7 @@ class Change(OpenTransaction):
         if self._has_too_many_days(rows):
             spec_id = self._unpartitioned_spec_id()
             metadata = self.table_metadata.model_copy(update={"default_spec_id": spec_id})
+        metadata = metadata.model_copy(update={"properties": metadata.properties | bounds_properties(rows)})
         return write_data_files(metadata, rows, self.table.io, file_id(self.table))
 
     def _has_too_many_days(self, rows: pa.Table) -> bool:

@@ -30,6 +30,8 @@ class Progress:
     refused_commits: int = 0
     failures: int = 0
     lag: int = 0
+    partitions: int = 0
+    """How many partitions it reads. A sink that stands by has none."""
     problem: str | None = None
 
     def metrics(self) -> Iterator[Family]:
@@ -42,6 +44,7 @@ class Progress:
             (counter, "refused_commits_total", "Commits whose records another sink had.", self.refused_commits),
             (counter, "failures_total", "Failed attempts to read, commit or keep up the table.", self.failures),
             (gauge, "lag", "Offsets of its partitions that the table lacked after the last commit.", self.lag),
+            (gauge, "partitions", "Partitions that it reads, which is 0 while it stands by.", self.partitions),
             (gauge, "ready", "0 while it retries after a failure.", int(self.problem is None)),
         ):
             yield family(f"klamm_sink_{name}", documentation, Sample(value, labels))

@@ -1,4 +1,4 @@
-"""The records that a sink has read and not yet committed."""
+"""The records that a sink has read and not yet decoded."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from ..decoding import CELLS_MAX, Decoder
 from ..raw import RAW
 
 COMMIT_BYTES: Final = 32 << 20
-"""A commit needs about ten times as much memory as its records."""
+"""The limit for the records that are decoded at once, and for the rows that are held for one commit. Decoding and
+committing need about ten times as much memory."""
 
 
 class Part(NamedTuple):
@@ -25,7 +26,7 @@ class Part(NamedTuple):
 
 
 class Pending:
-    """Collects batches until they are enough for a commit."""
+    """Collects batches until they are as many as can be decoded at once."""
 
     def __init__(self) -> None:
         self._batches: list[pa.RecordBatch] = []

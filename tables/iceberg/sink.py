@@ -3,6 +3,9 @@
 The consumer group only shares out the partitions and shows the lag. Safety comes from `SinkTable.commit`, which refuses
 a sink that is out of date. That sink then drops its records, and reads on from the table's offsets. After a
 restore or a failover, a running sink starts again as a new one would.
+
+In an upsert, one member of the group gets all partitions, and the others stand by. A record may have to wait for
+another partition, and the upkeep cannot merge files while another sink deletes rows in them.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from itertools import count
 from typing import Any, Final, Unpack
 
 from pyiceberg.catalog import Catalog
+from pyiceberg.exceptions import CommitFailedException
 
 from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
@@ -35,6 +39,7 @@ from ..selection import checked_names
 from ..source import length_of
 from . import SinkError
 from .catalog import NAMESPACE, may_pass, open_catalog
+from .held import HeldRows
 from .metrics import Progress
 from .pending import COMMIT_BYTES, Part, Pending
 from .rows import RowMaker, RowOptions, Rows
@@ -84,7 +89,7 @@ def sink(
     :param catalog: a local folder, or a catalog of pyiceberg
     :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
     :param upsert: keep only the last record of each key, and no deleted key. None: if the topic is compacted.
-    :param every_s: the time between commits. It also commits when it holds 32 MB.
+    :param every_s: the time between commits. It also commits when it holds about 32 MB of rows.
     :param until_end: read all partitions without joining the group, and return when the table has all that exists now
     :param upkeep: merge small files, expire old snapshots, and delete unused files
     :param skip_missing: go on with a warning if records were deleted before they were read
@@ -158,7 +163,9 @@ class Sink(ConsumerRebalanceListener):
         self._upkeep = upkeep
         self._skip_missing = skip_missing
 
-        # The pending records are exactly those from `_begun` to `_reached`, which have the same partitions.
+        # The held rows and then the pending records are exactly those from `_begun` to `_reached`, which have the same
+        # partitions.
+        self._held = HeldRows()
         self._pending = Pending()
         self._begun: dict[int, int] = {}
         self._reached: dict[int, int] = {}
@@ -183,7 +190,7 @@ class Sink(ConsumerRebalanceListener):
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
         logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
-        with self._connection.source(group_id=group) as self._source:
+        with self._connection.source(group_id=group, exclusive=self._upsert) as self._source:
             if until_end:
                 ends = self._source.end_offsets(names)
                 self._source.assign(names)
@@ -269,13 +276,19 @@ class Sink(ConsumerRebalanceListener):
 
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
         self._must_rewind = True
+        if assigned:
+            logger.info("Reading the partitions %s", ", ".join(str(name.partition) for name in sorted(assigned)))
+        else:
+            logger.info("Standing by until another sink of %s stops", self._progress.table)
         for name in assigned:  # only so that the current poll has a position; its records are dropped
             self._source.seek(name, 0)
 
     def _step(self) -> None:
         """Commits if that is due, and then polls once."""
-        if self._must_rewind or self._has_enough() or time.monotonic() >= self._due_s:
+        if self._must_rewind or time.monotonic() >= self._due_s:
             self._commit()
+        elif self._has_enough():
+            self._commit(may_hold=True)
         if self._must_rewind:
             self._rewind()
         try:
@@ -295,7 +308,7 @@ class Sink(ConsumerRebalanceListener):
                 raise SinkError(f"{self._topic} has lost records that were already read: {error}") from error
 
     def _has_enough(self) -> bool:
-        """Returns True if the pending records are enough for a commit.
+        """Returns True if the pending records are enough to be decoded.
 
         While some wait for other partitions, each partition is paused once it has its share of the commit. Otherwise
         one with a long backlog could fill every commit with records that must wait.
@@ -339,20 +352,31 @@ class Sink(ConsumerRebalanceListener):
         self._must_rewind = False
         self._report(stored)
 
-    def _commit(self) -> None:
-        """Commits what was read, checks that the table agrees with this sink, and does the upkeep."""
+    def _commit(self, *, may_hold: bool = False) -> None:
+        """Commits what was read, checks that the table agrees with this sink, and does the upkeep.
+
+        :param may_hold: only decode the records, if their rows leave room for more in the same commit
+        """
         self._check_topic()
         if self._reached != self._begun:
-            self._commit_pending()
+            self._commit_pending(may_hold)
+            if self._held:
+                return
         stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
         if any(stored.get(partition, 0) != offset for partition, offset in self._begun.items()):
-            self._begun = {}
-            self._reached = {}
-            self._must_rewind = True
+            self._drop_records()
         self._report(stored)
         if self._upkeep and 0 in self._begun:  # of several sinks, the one with partition 0 does it
             self._maintain()
         self._due_s = time.monotonic() + self._every_s
+
+    def _drop_records(self) -> None:
+        """Forgets what was read, so that the next step goes on from the table's offsets."""
+        self._held = HeldRows()
+        self._pending.clear()
+        self._begun = {}
+        self._reached = {}
+        self._must_rewind = True
 
     def _check_topic(self) -> None:
         """Raises `_TopicReplacedError` if the topic's offsets may belong to other records than at the start."""
@@ -361,38 +385,55 @@ class Sink(ConsumerRebalanceListener):
         if topic_id != self._topic_id or restores != self._restores:
             raise _TopicReplacedError
 
-    def _commit_pending(self) -> None:
-        """Offers the records and the new offsets to the table. The records are dropped even if the table refuses."""
+    def _commit_pending(self, may_hold: bool) -> None:
+        """Decodes the records, and holds or commits their rows. They are dropped even if the table refuses."""
         part = Part(self._pending.records(), self._reached)
         rows = None
         if len(part.raw):
             part, rows = self._first_rows(part)
-        raw, reached = part
+        reached = part.reached
+        if self._held and rows is not None and not self._held.has_form_of(rows):
+            rows = None
+            reached = self._held.reached
+        must_read_again = reached != self._reached or bool(self._source.paused())
+        if may_hold and not must_read_again and rows is not None and self._held.maybe_add(rows, reached):
+            self._pending.clear()
+            return
 
+        try:
+            self._offer(self._held.followed_by(rows), reached)
+        except CommitFailedException:
+            if self._held:  # they may no longer fit the table's columns, and cannot be decoded again
+                self._drop_records()
+            raise
+        if must_read_again:
+            self._must_rewind = True
+        self._begun = reached
+        self._reached = reached
+        self._held = HeldRows(committed=rows)
+        self._pending.clear()
+
+    def _offer(self, rows: Rows | None, reached: Mapping[int, int]) -> None:
+        """Offers rows and the offsets after them to the table, and counts the result."""
         moved = {partition: offset for partition, offset in reached.items() if offset != self._begun[partition]}
         if not moved:
             self._stop.wait(_POLL_MS / 1000)  # all must wait
         elif self._tables.commit(rows, self._begun, moved, partition_count=len(self._partitions())):
+            record_count = 0 if rows is None else len(rows.rows) + len(rows.rejected)
             bad_count = 0 if rows is None else rows.bad_count
             self._progress.commits += 1
-            self._progress.records += len(raw)
+            self._progress.records += record_count
             self._progress.bad_records += bad_count
             self._progress.lost_values += self._tables.take_lost_values()
-            logger.info("Committed %d records%s", len(raw), f", {bad_count} of them bad" if bad_count else "")
+            logger.info("Committed %d records%s", record_count, f", {bad_count} of them bad" if bad_count else "")
         else:
             logger.info("Another sink was faster; going on from the table's offsets")
             self._progress.refused_commits += 1
 
-        if reached != self._reached or self._source.paused():  # the others are read again
-            self._must_rewind = True
-        self._begun = reached
-        self._reached = reached
-        self._pending.clear()
-
     def _first_rows(self, pending: Part) -> tuple[Part, Rows | None]:
         """Returns the records that the next commit can have, and their rows."""
         reader = self._row_maker.reader_for(pending.raw, self._table)
-        part = self._pending.within_limit(pending, reader.decoder, self._begun)
+        part = self._pending.within_limit(pending, reader.decoder, self._held.reached or self._begun)
         changes = None
         if self._upsert:
             changes = reader.read(part.raw)
@@ -429,6 +470,7 @@ class Sink(ConsumerRebalanceListener):
         offsets = {name: stored.get(name.partition, 0) for name in self._source.assignment()}
         unread = {name: (offsets[name], end) for name, end in self._source.end_offsets(offsets).items()}
         self._progress.lag = length_of(unread)
+        self._progress.partitions = len(offsets)
         try:
             self._source.commit(offsets)
         except KafkaError as error:

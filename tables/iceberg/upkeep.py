@@ -6,6 +6,7 @@ either be from a snapshot whose expiry the catalog has confirmed, or so old that
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
@@ -23,6 +24,8 @@ from pyiceberg.utils.bin_packing import ListPacker
 
 from .catalog import file_mark
 from .change import Change, commit
+
+logger = logging.getLogger(__name__)
 
 OFFSETS: Final = "klamm.offsets"
 """In the summary of each snapshot that a sink writes."""
@@ -100,8 +103,9 @@ class Upkeep:
             change.snapshot(new, old, self._summary(), same_rows=True)
             return True
 
-        if old:
-            commit(self._table, prepare)
+        if old and not commit(self._table, prepare):
+            name = ".".join(self._table.name())
+            logger.warning("The files of %s are merged later, because another writer has changed the table", name)
 
     def _expire(self) -> None:
         expired: list[Any] = []

@@ -232,12 +232,13 @@ class _Plan:
 
     def _read_stored(self, keys: pa.Array | None) -> list[_Stored]:
         """Returns the table's rows with these keys, or with any key for None."""
-        tasks = self._change.files()
+        id_column = f"{self._prefix}upsert_key"
+        tasks = self._change.files() if keys is None else self._change.files_for_keys(id_column, keys)
         deleted_positions = self._change.deleted_positions(tasks)
         stored = []
         for task in tasks:
             rows = self._change.read_by_position(task, *self._fact_names(self._rows.schema))
-            ids = rows[f"{self._prefix}upsert_key"]
+            ids = rows[id_column]
             is_wanted = ids.is_valid() if keys is None else pc.is_in(ids, keys.cast(ids.type))
             positions = pc.indices_nonzero(is_wanted).cast(pa.int64())
             positions = positions.filter(pc.invert(pc.is_in(positions, deleted_positions[task.file.file_path])))
@@ -262,7 +263,7 @@ class _Plan:
             return columns.empty_table()
         reader = Change(deleted_keys.iceberg.refresh())
         tables = [columns.empty_table()]
-        for task in reader.files():
+        for task in reader.files_for_keys(f"{self._prefix}upsert_key", keys):
             deletes = conformed(reader.read([task]), deleted_keys.columns())
             ids = deletes[f"{self._prefix}upsert_key"]
             is_committed = _is_committed(deletes, self._table, self._offsets)

@@ -15,6 +15,7 @@ import multiprocessing
 import os
 import pkgutil
 import random
+import re
 import shutil
 import signal
 import tempfile
@@ -22,8 +23,8 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from json import dumps
+from contextlib import ExitStack, contextmanager, suppress
+from json import dumps, loads
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,12 +32,14 @@ import fastavro
 from harness.iceberg import lossy_proxy, read_twice, rest_catalog, s3_properties
 from harness.s3_servers import running
 from harness.waiting import wait_for
-from klamm.client import Admin, NewTopic, Producer
+from klamm.client import Admin, Consumer, NewTopic, Producer
+from klamm.client.operations.reading import partitions_of
 from klamm.deploy.local import LocalCluster
 from klamm.schemas.registry_client import RegistryClient, RegistrySettings
 from klamm.tables import sink
 from klamm.tables.iceberg import upkeep
 from klamm.tables.iceberg.catalog import FolderCatalog
+from klamm.tables.iceberg.table import SinkTable
 from pyiceberg.catalog import load_catalog
 
 _CODE: Final = "klamm.tables.iceberg"
@@ -57,6 +60,8 @@ STEPS: Final = {
 TOPICS: Final = {"events": "delete", "states": "compact"}
 _VERSIONS: Final = ({"n": "int"}, {"n": "long", "note": "string"}, {"n": "long", "note": "string", "share": "double"})
 _WAIT_S: Final = 240
+_PAUSE_REQUEST: Final = "pause"
+_REFUSED: Final = "Another sink was faster"
 
 
 def _catalog(store: Mapping[str, str]) -> Any:
@@ -74,9 +79,25 @@ def _sink(topic: str, store: Mapping[str, str], arguments: Any, log: Path, in_gr
         owner = pkgutil.resolve_name(path) if path else catalog
         call = getattr(owner, name)
         setattr(owner, name, lambda *given, **more: (call(*given, **more), os.kill(os.getpid(), signal.SIGKILL)))
+    _pause_on_request(f"default.{topic}", log.with_name(_PAUSE_REQUEST))
     while not stop.is_set():
         sink(topic, catalog, every_s=2, until_end=not in_group, stop=stop, **arguments)
         stop.wait(0.3)
+
+
+def _pause_on_request(table_name: str, request: Path) -> None:
+    """Stops the first process that finds the file `request`, when it has checked a commit and is about to send it."""
+
+    def stage_and_pause(table: SinkTable, *arguments: Any) -> None:
+        stage(table, *arguments)
+        if table.name == table_name:
+            with suppress(FileNotFoundError):
+                request.unlink()
+                logging.getLogger(__name__).info("Pausing")
+                signal.raise_signal(signal.SIGSTOP)
+
+    stage = SinkTable._stage_properties
+    setattr(SinkTable, "_stage_properties", stage_and_pause)  # noqa: B010
 
 
 class Campaign:
@@ -117,27 +138,46 @@ class Campaign:
         sink(topic, _catalog(self._store), until_end=True, **self._arguments)
         say(f"{topic}: killed at {len(steps)} steps; {self._check(topic)}")
 
-    def _race(self, topic: str, paused: Any) -> None:
-        """One member is paused until the group has given its partitions away, and one is killed."""
+    def _race(self, topic: str, first: Any) -> None:
+        """One member is paused within a commit until another has taken over. Then the last writer is killed."""
+        members = {member.pid: member for member in (first, *(self._start(topic, in_group=True) for _ in range(2)))}
+        wait_for(lambda: members.keys() <= {*self._who_logged("Reading the|Standing by")}, timeout_s=_WAIT_S)
+        self._wait_for_all_partitions(topic)
+        assert TOPICS[topic] != "compact" or self._who_logged("Standing by")
 
-        def wait_for_commits() -> None:
-            start = self._table(topic).metadata.last_sequence_number
-            wait_for(lambda: self._table(topic).metadata.last_sequence_number > start + 3, timeout_s=_WAIT_S)
+        self._log.with_name(_PAUSE_REQUEST).touch()
+        wait_for(lambda: self._who_logged("Pausing"), timeout_s=_WAIT_S)
+        (paused_id,) = self._who_logged("Pausing")
+        refusal_count = self._who_logged(_REFUSED).count(paused_id)
+        self._wait_for_all_partitions(topic)
+        os.kill(paused_id, signal.SIGCONT)
+        wait_for(lambda: self._who_logged(_REFUSED).count(paused_id) > refusal_count, timeout_s=_WAIT_S)
 
-        killed, last = (self._start(topic, in_group=True) for _ in range(2))
-        wait_for_commits()
-        os.kill(paused.pid, signal.SIGSTOP)
-        threading.Event().wait(4)  # longer than its session; it may hold SQLite's lock, so nothing can be waited for
-        os.kill(paused.pid, signal.SIGCONT)
+        members.pop(self._who_logged("Committed")[-1]).kill()
+        self._wait_for_all_partitions(topic)
         outsider = self._start(topic, in_group=False)
-        wait_for_commits()
-        killed.kill()
-        wait_for_commits()
-        for process in (outsider, paused, last):
+        wait_for(lambda: outsider.pid in self._who_logged("Committed"), timeout_s=_WAIT_S)
+        self._wait_for_all_partitions(topic)
+        for process in (outsider, *members.values()):
             assert process.is_alive(), f"a sink has ended with exit code {process.exitcode}"
             process.terminate()
             process.join(_WAIT_S)
             assert process.exitcode == 0 or "uri" in self._store  # the proxy can spoil all last attempts
+
+    def _who_logged(self, pattern: str) -> list[int]:
+        """Returns the process id of each message that begins like this."""
+        return [int(process_id) for process_id in re.findall(rf" (\d+) (?:{pattern})", self._log.read_text())]
+
+    def _wait_for_all_partitions(self, topic: str) -> None:
+        """Waits until the table has records of each partition that are not written yet."""
+
+        def has_passed_the_ends() -> bool:
+            offsets = loads(self._table(topic).current_snapshot().summary[upkeep.OFFSETS])
+            return all(offsets[str(name.partition)] > end for name, end in ends.items())
+
+        with Consumer(bootstrap_servers=self._servers) as consumer:
+            ends = consumer.end_offsets(partitions_of(consumer, [topic], []))
+        wait_for(has_passed_the_ends, timeout_s=_WAIT_S)
 
     def _start(self, topic: str, *, in_group: bool, step: str | None = None) -> Any:
         arguments = (topic, self._store, self._arguments, self._log, in_group, step)
@@ -213,7 +253,7 @@ class Campaign:
         return (
             f"{len(self.expected[topic])} records, {len(bad)} bad, gave {len(rows)} rows in both readers; "
             f"{len(table.snapshots())} of {table.metadata.last_sequence_number} snapshots are left; "
-            f"{log.count('Another sink was faster')} refusals, {log.count('Trying again')} retries"
+            f"{log.count(_REFUSED)} refusals, {log.count('Trying again')} retries"
         )
 
 

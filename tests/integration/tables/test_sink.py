@@ -26,7 +26,7 @@ from harness.iceberg import read_twice
 from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
-from klamm.client import Admin, NewTopic, Producer, TopicPartition
+from klamm.client import Admin, NewPartitions, NewTopic, Producer, TopicPartition
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.tables import sink
@@ -222,6 +222,53 @@ def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch:
             stop.set()
     assert sum(each.result().records for each in sinks.values()) == 2 * len(sent)
     assert topic.read("_topic_partition", "_offset") == [(partition, offset) for partition in (0, 1) for offset in sent]
+
+
+@pytest.mark.parametrize("through", ["sdk", "kafka"])
+def test_one_sink_owns_an_upsert_and_another_takes_over(topic: Topic, through: str) -> None:
+    def partition_count(port: int) -> int:
+        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/metrics?name[]=klamm_sink_partitions") as page:
+            return int(page.read().split()[-1])
+        return -1
+
+    def have_both_joined() -> bool:
+        (group,) = topic.admin.describe_consumer_groups([topic.group()]).values()
+        return group.state == "Stable" and len(group.members) == 2
+
+    def send_to_all(number: int, count: int) -> None:
+        with Producer(bootstrap_servers=topic.servers) as producer:
+            for partition in range(count):
+                producer.send("orders", b'{"n": %d}' % number, key=b"%d" % partition, partition=partition)
+
+    topic.create("compact")
+    topic.sink()
+    options: Any = {"heartbeat_interval_ms": 100, "metadata_max_age_ms": 200}
+    if through == "kafka":
+        options = {"kafka": topic.kafka | {"heartbeat.interval.ms": 100, "topic.metadata.refresh.interval.ms": 200}}
+    first_port = free_range(2)
+    stops = {port: threading.Event() for port in (first_port, first_port + 1)}
+    with ThreadPoolExecutor() as threads:
+        try:
+            sinks = {
+                port: threads.submit(topic.sink, until_end=False, every_s=0.2, stop=stop, metrics=port, **options)
+                for port, stop in stops.items()
+            }
+            wait_for(have_both_joined)
+            send_to_all(1, count=2)
+            wait_for(lambda: topic.group_offsets() == [1, 1])
+            topic.admin.create_partitions({"orders": NewPartitions(3)})
+            wait_for(lambda: sorted(map(partition_count, sinks)) == [0, 3])
+            standby, owner = sorted(sinks, key=partition_count)
+
+            stops[owner].set()
+            assert sinks[owner].result().records == 2
+            send_to_all(2, count=3)
+            wait_for(lambda: topic.group_offsets() == [2, 2, 1])
+        finally:
+            for stop in stops.values():
+                stop.set()
+    assert sinks[standby].result().records == 3
+    assert topic.read("_key", "n") == [(b"0", 2), (b"1", 2), (b"2", 2)]
 
 
 def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) -> None:
