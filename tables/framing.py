@@ -122,6 +122,10 @@ def by_connect_schema(group: Group) -> Iterator[tuple[bytes | None, Group]]:
 
     All other records come last, with None and as they are.
     """
+    if common_head := _common_head(group.data):
+        yield common_head, Group(group.rows, pc.binary_slice(group.data, len(common_head), -1))
+        return
+
     candidates = pc.indices_nonzero(pc.match_substring_regex(group.data, START + r"\{"))
     by_head: dict[bytes, dict[int, bytes]] = defaultdict(dict)
     head = None
@@ -142,6 +146,14 @@ def by_connect_schema(group: Group) -> Iterator[tuple[bytes | None, Group]]:
         group = group.filter(pc.invert(pc.is_in(pa.arange(0, len(group.rows)), taken)))
     if len(group.rows):
         yield None, group
+
+
+def _common_head(records: pa.BinaryArray) -> bytes | None:
+    """Returns what comes before the payload if that is the same in all records, and only a brace comes after it."""
+    head = head_of(records[0].as_py()) if len(records) else None
+    if head is None or pc.and_(pc.starts_with(records, head), pc.ends_with(records, b"}")).false_count:
+        return None
+    return head
 
 
 def by_message(group: Group) -> Iterator[tuple[tuple[int, ...], Group]]:
