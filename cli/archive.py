@@ -114,7 +114,7 @@ def restore(
     with_rights: Annotated[
         bool,
         typer.Option(
-            "--with-rights",
+            "--with-permissions",
             help="Bring back ACLs, passwords and quotas into a cluster that is in use, including those that were "
             "revoked since the backup.",
         ),
@@ -283,10 +283,10 @@ def _restore_backup(
     if restored.ends:
         say(ends_and_steps(restored.ends))
     if restored.rights_back:
-        say("\n  ".join(("These rights were restored:", *restored.rights_back)))
+        say("\n  ".join(("These permissions were restored:", *restored.rights_back)))
     if restored.rights_left_out:
         say("\n  ".join(("These were left out, because they may have been revoked:", *restored.rights_left_out)))
-        say("ACLs among them do not protect the restored topics. To bring all back, run this again with --with-rights.")
+        say("ACLs among them do not protect the restored topics. To restore all, rerun this with --with-permissions.")
     if restored.users:
         say(
             f"The backup has no passwords of {', '.join(restored.users)}. Set new ones with: klamm users set USER",
@@ -331,7 +331,7 @@ def _restore_backup(
     if restored.acls_left_out:
         fail(
             f"Left out {count_of(restored.acls_left_out, 'ACL')}, because this cluster does not check any. "
-            "To get them back, set authorizer.class.name for all nodes, and run this command again with --with-rights"
+            "To get them back, set authorizer.class.name for all nodes, and run this again with --with-permissions"
         )
     if restored.incomplete or restored.lack_files or restored.left_out or restored.has_old_offsets:
         fail("The backup is not complete. If its cluster is still there, back it up again")

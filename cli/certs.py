@@ -106,7 +106,7 @@ def create_server(
 ) -> None:
     """Create key and certificate of a server that is not a node.
 
-    Use it for a schema registry, or for the proxy in front of the console. It has no rights in the cluster.
+    Use it for a schema registry, or for the proxy in front of the console. It has no permissions in the cluster.
     Clients trust it for every port of its hosts, so prefer names that no node has.
     """
     with client_errors():

@@ -36,7 +36,9 @@ def console(
     port: Annotated[int, typer.Option(min=0, max=65535, help="The port to listen on; 0: any free one.")] = 8080,
     login: Annotated[
         bool,
-        typer.Option("--login", help="Visitors log in as users of the cluster, and have the rights of those users."),
+        typer.Option(
+            "--login", help="Visitors log in as users of the cluster, and have the permissions of those users."
+        ),
     ] = False,
     name: Annotated[
         list[str] | None,

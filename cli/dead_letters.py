@@ -90,7 +90,8 @@ def send_back(
     queue: Queue,
     limit: Annotated[int | None, typer.Option("--limit", min=1, metavar="N", help="Send only the first N.")] = None,
     trust_copies: Annotated[
-        bool, typer.Option("--trust-copies", help="Send the letters' copies, even if the originals are gone or differ.")
+        bool,
+        typer.Option("--trust-copies", help="Send the dead letters' copies, even if the originals are gone or differ."),
     ] = False,
     again: Annotated[bool, typer.Option("--again", help="Also send those that were sent back before.")] = False,
     skip_lost: Annotated[bool, typer.Option("--skip-lost", help="Skip dead letters that cannot be sent back.")] = False,
@@ -101,7 +102,7 @@ def send_back(
 ) -> None:
     """Write dead letters to their topics again, as new jobs.
 
-    Each letter is first compared with its original record.
+    Each dead letter is first compared with its original record.
     Every other group that reads these topics gets them again, too. The queue remembers which were sent back.
     """
     servers = reachable_servers(bootstrap_servers)

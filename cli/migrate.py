@@ -60,7 +60,9 @@ Topics = Annotated[
 Excluded = Annotated[
     list[str] | None, typer.Option("--exclude", metavar="PATTERN", help="Not these topics. Can be repeated.")
 ]
-WithoutRights = Annotated[bool, typer.Option("--without-rights", help="Leave out ACLs and quotas.")]
+WithoutRights = Annotated[
+    bool, typer.Option("--without-permissions", "--without-rights", help="Leave out ACLs and quotas.")
+]
 Tier = Annotated[
     str | None,
     typer.Option(
@@ -150,8 +152,8 @@ def copy(
 ) -> None:
     """Copy the source until you stop this command.
 
-    That is records, settings, groups, rights and schemas. The source is only read, and the copies are read-only until
-    they are promoted. After an interruption, run it again.
+    That is records, settings, groups, permissions and schemas. The source is only read, and the copies are read-only
+    until they are promoted. After an interruption, run it again.
     """
     from ..migration.copier import Copier, Progress
 
@@ -268,7 +270,8 @@ def promote(
         float, typer.Option(min=0, help="For how long the topics must have got no record at the source.")
     ] = 10,
     keep_changes: Annotated[
-        bool, typer.Option("--keep-changes", help="Accept groups that are further on Klamm, and rights changed there.")
+        bool,
+        typer.Option("--keep-changes", help="Accept groups that are further on Klamm, and permissions changed there."),
     ] = False,
     force: Annotated[
         bool, typer.Option("--force", help="For a lost source: take the copies as they are; abort open transactions.")

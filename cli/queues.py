@@ -181,7 +181,7 @@ def set_up(
 
 @contextmanager
 def _showing_warnings() -> Iterator[None]:
-    """Prints what `ensure_queue` has left out for lack of a right. Commands otherwise hide the SDK's log."""
+    """Prints what `ensure_queue` has left out for lack of a permission. Commands otherwise hide the SDK's log."""
     logger = logging.getLogger("klamm.client.admin.queue_setup")
     handler = logging.StreamHandler()
     handler.setLevel(logging.WARNING)

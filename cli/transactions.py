@@ -139,7 +139,7 @@ def find_hanging(
             f"klamm transactions abort --topic {topic} --partition {number} --producer-id {producer_id}"
         )
     if any(entry.is_hidden for entry in open_transactions):
-        say("To see who owns the hidden ones, you need the right to describe all transactional ids.")
+        say("To see who owns the hidden ones, you need the permission to describe all transactional ids.")
     owned = [entry.transaction for entry in open_transactions if entry.transaction is not None]
     if abortable := [owner.transactional_id for owner in owned if not is_ending(owner)]:
         say(f"Brokers abort open ones when they time out. To do it now: klamm transactions abort {abortable[0]}")

@@ -40,8 +40,8 @@ SHARE_START: Final = "share.auto.offset.reset"
 AUTHOR_KEYS: Final = {
     name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, QUEUE_TOPICS, SHARE_START)
 }
-"""Brokers act on these settings with the rights of the user who has set them. The controllers store that user under a
-second key, which is described only on request, and which only an administrator can set."""
+"""Brokers act on these settings with the permissions of the user who has set them. The controllers store that user
+under a second key, which is described only on request, and which only an administrator can set."""
 
 BrokerValues = Mapping[str, Any]
 """The typed values of a broker's settings, by their names. Those that it does not declare are missing."""

@@ -244,6 +244,8 @@ async def _cluster_error(request: Request, error: Exception) -> Response:
     if isinstance(error, UnknownTopicOrPartitionError):
         return render(request, "error.html", 404, message=f"The cluster answered: {error}")
     if isinstance(error, REFUSALS):
-        return render(request, "error.html", 403, message=f"You lack a right for this. The cluster answered: {error}")
+        return render(
+            request, "error.html", 403, message=f"You lack a permission for this. The cluster answered: {error}"
+        )
     problem = visit_of(request).workspace.watcher.problem
     return render(request, "error.html", 502, message=f"The cluster answered: {error}. {problem}")

@@ -198,7 +198,7 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
             except (KafkaError, RegistryUnavailableError) as error:
                 # A change can have many parts, and after a timeout its outcome is unknown.
                 is_denied = isinstance(error, (*REFUSALS, TransactionalIdAuthorizationFailedError))
-                why = ", because you lack a right" if is_denied else ""
+                why = ", because you lack a permission" if is_denied else ""
                 notice = Notice(f"That has failed, at least in part{why}: {error}", is_error=True)
             except (DeployError, RegistryError, ValueError, KeyError) as error:
                 reason = str(error.args[0] if isinstance(error, KeyError) else error)

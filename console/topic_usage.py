@@ -65,7 +65,7 @@ class Readers:
 
 async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
     led = [name_of(partition) for topic in topics for partition in topic.partitions if partition.leader is not None]
-    with suppress(KafkaError):  # a topic has just been deleted, or the visitor has lost a right
+    with suppress(KafkaError):  # a topic has just been deleted, or the visitor has lost a permission
         return Offsets(await offsets_by_time_within(admin, led, [EARLIEST, LATEST], OFFSETS_MS_MAX))
     return Offsets({})
 
@@ -86,7 +86,7 @@ async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, 
     Unknown ones are left out.
     """
     largest: dict[TopicPartition, int] = {}
-    with suppress(KafkaError, TimeoutError):  # it takes the right to describe the cluster
+    with suppress(KafkaError, TimeoutError):  # it takes the permission to describe the cluster
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
             by_broker = await admin.describe_log_dirs()
         for log_dir in (log_dir for log_dirs in by_broker.values() for log_dir in log_dirs):

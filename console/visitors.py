@@ -1,7 +1,7 @@
-"""Who may use the console, and with which rights.
+"""Who may use the console, and with which permissions.
 
-The console has the rights of whoever started it, so a visitor must show the token in the address that it printed. With
-`--login`, visitors log in to the cluster as users of their own instead. Either way, a cookie then names the visit.
+The console has the permissions of whoever started it, so a visitor must show the token in the address that it printed.
+With `--login`, visitors log in to the cluster as users of their own instead. Either way, a cookie then names the visit.
 
 Other web sites cannot use a visit: their requests come without the cookie (SameSite), their forms lack its token, and a
 name that they have pointed at this machine is refused.
@@ -61,7 +61,7 @@ class Notice(NamedTuple):
 
 
 class Workspace:
-    """The state that all visitors with the same rights share: the cluster connection, its history, and the load."""
+    """The state that visitors with the same permissions share: the cluster connection, its history, and the load."""
 
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
         """Creates the workspace, with the client's `settings`."""
@@ -171,7 +171,7 @@ class Visitors:
         self._visits: dict[str, Visit] = {}
 
     def begin(self) -> None:
-        """Lets the charts fill before anybody looks. With logins, the console has no rights of its own to do that."""
+        """Lets the charts fill before anybody looks. With logins, the console has no permissions to do that."""
         if not self.with_login:
             self._own.begin(is_visited=False)
 

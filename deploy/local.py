@@ -494,8 +494,8 @@ class LocalCluster:
         return self._users.settings(client, user, mechanism)
 
     def add_user(self, user: str, password: str | None = None) -> str:
-        """Adds a user without any right to a secure cluster, or changes its password. Returns the password, which is
-        random unless you give one.
+        """Adds a user without any permission to a secure cluster, or changes its password. Returns the password, which
+        is random unless you give one.
         """
         return self._users.add(user, password)
 

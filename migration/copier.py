@@ -1,7 +1,7 @@
 """`klamm migrate copy`: one fetch at a time for each broker of the source, and one append for each partition.
 
-The calling thread schedules the fetches, and looks at the topics. Groups, rights, schemas and notes are kept up to date
-in the background, so that many groups do not slow the records down.
+The calling thread schedules the fetches, and looks at the topics. Groups, permissions, schemas and notes are kept up to
+date in the background, so that many groups do not slow the records down.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ class _RunningFetch(NamedTuple):
 
 
 class Copier:
-    """Copies the chosen topics, with their groups, rights and schemas.
+    """Copies the chosen topics, with their groups, permissions and schemas.
 
     `problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups".
-    With `overwrites`, the source's rights, groups and settings of groups replace those that were changed on Klamm.
+    With `overwrites`, the source's permissions, groups and settings of groups replace those that were changed on Klamm.
     """
 
     def __init__(

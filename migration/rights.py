@@ -45,7 +45,7 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
     except SecurityDisabledError:
         return set(), set()
     except ClusterAuthorizationFailedError as error:
-        raise KafkaConfigurationError(f"to read the ACLs, {error}. Grant that, or use --without-rights") from None
+        raise KafkaConfigurationError(f"to read the ACLs, {error}. Grant that, or use --without-permissions") from None
     try:
         return theirs, set(migration.target.admin.describe_acls())
     except SecurityDisabledError:
@@ -53,7 +53,7 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
             return set(), set()
         raise KafkaConfigurationError(
             "the source has ACLs, but Klamm checks none, so everybody could read the copies. Set "
-            "authorizer.class.name for all its nodes, or use --without-rights"
+            "authorizer.class.name for all its nodes, or use --without-permissions"
         ) from None
 
 
@@ -80,7 +80,7 @@ def follow_acls(migration: Migration, ledger: Ledger) -> list[str]:
 def is_frozen(acl: AccessControlEntry, promoted: Collection[str], *, is_new: bool) -> bool:
     """Returns True if creating or deleting the ACL could affect the programs of promoted topics. Pure.
 
-    Nobody knows which groups and transactional ids those programs use, so such rights are only granted.
+    Nobody knows which groups and transactional ids those programs use, so such permissions are only granted.
     """
     if acl.resource_type is ResourceType.TOPIC:
         return any(AccessControlFilter(pattern_type=PatternType.MATCH, name=topic).matches(acl) for topic in promoted)

@@ -433,7 +433,7 @@ class Source:
             }
         return by_group
 
-    # --- rights ----------------------------------------------------------------------------------------------
+    # --- permissions -----------------------------------------------------------------------------------------
 
     def acls(self) -> set[AccessControlEntry]:
         """Returns all ACLs.
@@ -560,7 +560,7 @@ class Source:
         check(result, about)
 
     def _refusal(self, result: Any, operation: Operation, name: str | None) -> KafkaError | None:
-        """Returns an error that names the missing right, if the result is a refusal. Kafka sends only its code."""
+        """Returns an error that names the missing permission, if the result is a refusal. Kafka sends only its code."""
         resource_type = REFUSED_RESOURCE.get(result.error_code)
         if resource_type is None:
             return None

@@ -1,4 +1,4 @@
-"""Follows everything of the source but its topics and records: rights, schemas, groups, and the starts of logs."""
+"""Follows everything of the source but its topics and records: permissions, schemas, groups, and the starts of logs."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ class Note:
     stopped: str = ""  # why the partition must not be copied any further
     topic_problem: str = ""  # why its topic cannot be copied at the moment
     error: str = ""  # why copying fails at the moment
-    copier_problems: str = ""  # with groups, rights, schemas or topics that it cannot begin; only in a partition 0
+    copier_problems: str = ""  # with groups, permissions, schemas or topics that it cannot begin; only in a partition 0
     copier_warnings: str = ""  # about what it does not follow; only in a partition 0
 
     @classmethod

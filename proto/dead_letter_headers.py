@@ -14,7 +14,7 @@ GROUP: Final = f"{PREFIX}group"
 DELIVERY_COUNT: Final = f"{PREFIX}delivery.count"
 MESSAGE: Final = f"{PREFIX}message"
 COPY_MISSING: Final = f"{PREFIX}copy.missing"
-"""Klamm's own: why a letter that should be a copy is none."""
+"""Klamm's own: why a dead letter that should be a copy is none."""
 EARLIER_TOPICS: Final = f"{PREFIX}earlier.topics"
 """Klamm's own: where the record came from if it was a dead letter already, with commas. Their masks still apply."""
 

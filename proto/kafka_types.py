@@ -29,7 +29,7 @@ ELEMENTS_MAX: Final = 100_000
 """The most array elements and tagged fields, all arrays together, that a reader takes unless told otherwise. An element
 of two bytes becomes a Python object of a hundred."""
 ELEMENTS_FOR_ANYBODY: Final = 10_000
-"""The number of elements that any request may have, whatever the rights of its client."""
+"""The number of elements that any request may have, whatever the permissions of its client."""
 STRING_BYTES_MAX: Final = 32_767
 """Flexible versions could express more, but Kafka takes no longer string in them either."""
 UVARINT_BYTES_MAX: Final = 5
@@ -226,7 +226,7 @@ class WireReader:
         if client_limit is not None:
             self._elements_max = client_limit()
         if self._elements > self._elements_max:
-            rights = "; that limit grows with the client's rights" if self._elements_max < ELEMENTS_MAX else ""
+            rights = "; that limit grows with the client's permissions" if self._elements_max < ELEMENTS_MAX else ""
             raise WireError(
                 f"more array elements and tagged fields than one message may have ({self._elements_max}{rights})"
             )

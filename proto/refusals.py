@@ -1,4 +1,4 @@
-"""The words in which brokers and tools say which right a user lacks."""
+"""The words in which brokers and tools say which permission a user lacks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ REFUSED_RESOURCE: Final[dict[int, ResourceType]] = {
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: ResourceType.CLUSTER,
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: ResourceType.TRANSACTIONAL_ID,
 }
-"""The errors that mean a missing right, each with the type of its resource."""
+"""The errors that mean a missing permission, each with the type of its resource."""
 
 _NAME_LENGTH_MAX: Final = 249
 _INCLUDES_DESCRIBE: Final = {

@@ -21,7 +21,7 @@ class Action(StrEnum):
 
 
 class Access(Protocol):
-    """The rights of callers. Logins are checked in front of the application, which gets the caller in `scope`."""
+    """The permissions of callers. Logins are checked in front of the application, which gets the caller in `scope`."""
 
     async def allowed(
         self, scope: Mapping[str, Any], action: Action, subjects: Collection[str | None]
@@ -31,7 +31,7 @@ class Access(Protocol):
         A subject outside the default context is qualified (`:.staging:orders-value`). None stands for the settings of
         the registry or of a whole context.
 
-        :raises RegistryError: the rights cannot be found out
+        :raises RegistryError: the permissions cannot be found out
         """
 
 

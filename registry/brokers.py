@@ -86,8 +86,8 @@ class Brokers:
         await self._cluster.close()
 
     async def probe(self, *, with_rights: bool) -> None:
-        """Finds out whether the cluster is secure. If `with_rights` is set, also checks that it reveals the rights of
-        other users.
+        """Finds out whether the cluster is secure. If `with_rights` is set, also checks that it reveals the permissions
+        of other users.
 
         :raises KafkaError: it does not answer, or refuses
         """
@@ -99,7 +99,7 @@ class Brokers:
             await _ask(self._cluster, DescribeRightsRequest(principal=ANONYMOUS))
 
     async def allowed(self, caller: Caller, rights: Sequence[Right]) -> list[bool]:
-        """Returns whether the caller has each of the rights.
+        """Returns whether the caller has each of the permissions.
 
         :raises KafkaError: the brokers do not say
         """

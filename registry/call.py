@@ -1,4 +1,4 @@
-"""One HTTP request, as the routes see it: its parameters, its body, and the caller's rights."""
+"""One HTTP request, as the routes see it: its parameters, its body, and the caller's permissions."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Call:
         return join(self._context, split((prefix or "").removeprefix(ANY_CONTEXT))[1])
 
     async def subject(self, name: str, action: Action) -> str:
-        """Returns the stored name of the subject, or of the one that it is an alias of, if the caller has the right."""
+        """Returns the stored name of the subject, or of the target of an alias, if the caller has the permission."""
         subject = self.qualified(name)
         await self.require(action, subject)
         state = await self.store.current()
@@ -119,7 +119,7 @@ class Call:
             raise
 
     async def require(self, action: Action, *scopes: str) -> None:
-        """Refuses the request unless the caller has the right on all these subjects, contexts, or "" (the registry)."""
+        """Refuses the request unless the caller has permission on each subject, context, or "" (the registry)."""
         asked = [scope if split(scope)[1] else None for scope in scopes]
         allowed = await self._access.allowed(self._scope, action, asked) if asked else ()
         for scope, subject in zip(scopes, asked, strict=True):
@@ -128,7 +128,7 @@ class Call:
                 raise self.denied(action, scope, f"You may not {action} {what}.")
 
     def denied(self, action: Action, name: str, message: str, kind: str = "subject") -> RegistryError:
-        """Logs that the caller lacks a right on the subject or schema with this name, and returns the error."""
+        """Logs that the caller lacks a permission on the subject or schema with this name, and returns the error."""
         principal, host, _ = self._author()
         self._denials.info(
             "registry_denied principal=%r host=%s action=%s %s=%r",
@@ -162,7 +162,7 @@ class Call:
         return not targets or targets <= set(await self._access.allowed(self._scope, Action.READ, targets))
 
     async def may(self, action: Action, subject: str | None) -> bool:
-        """Returns whether the caller has the right on the subject, or for None on the registry."""
+        """Returns whether the caller has the permission on the subject, or for None on the registry."""
         return subject in await self._access.allowed(self._scope, action, [subject])
 
     async def readable(self, versions: Iterable[Version]) -> list[Version]:

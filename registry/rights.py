@@ -3,8 +3,8 @@ the answers.
 
 `T-key`, `T-value` and `T-<record name>` follow the topic T. Record names have no hyphen, so T ends at the last one. All
 other subjects, such as record names and imported files, are shared: serializers use them for any topic. So every
-producer may create one, and every producer and consumer may read it. To change one takes the right on a topic with its
-name, which need not exist.
+producer may create one, and every producer and consumer may read it. To change one takes the permission on a topic with
+its name, which need not exist.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _OPERATIONS: Final = {
 
 
 def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
-    """Returns rights of which the caller needs at least one. None stands for the registry, or a whole context. Pure."""
+    """Returns permissions of which the caller needs one. None stands for the registry, or a whole context. Pure."""
     if subject is None:
         needed = Operation.DESCRIBE_CONFIGS if action is Action.READ else Operation.ALTER_CONFIGS
         return (Right(needed, ResourceType.CLUSTER, CLUSTER_NAME),)
@@ -65,7 +65,7 @@ class ClusterAccess:
         self._brokers = brokers
         self._cache_s = cache_s
         self._now_s = monotonic_s
-        # Whether the caller holds the right, and when the entry expires.
+        # Whether the caller holds the permission, and when the entry expires.
         self._decisions = TLRUCache[tuple[Caller, Right], tuple[bool, float]](
             _DECISIONS_MAX, lambda _, v, __: v[1], monotonic_s
         )
@@ -83,7 +83,7 @@ class ClusterAccess:
         return {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
 
     async def _held(self, caller: Caller, choices: Collection[tuple[Right, ...]]) -> set[Right]:
-        """Rights that the caller has. The brokers are asked only about choices of which none is known to be held."""
+        """Permissions that the caller has. Brokers are asked only about choices of which none is known to be held."""
         now_s = self._now_s()
         known = {right: self._decisions.get((caller, right), (None,))[0] for rights in choices for right in rights}
         open_choices = (rights for rights in choices if not any(map(known.get, rights)))
@@ -92,7 +92,7 @@ class ClusterAccess:
             answers = await self._brokers.allowed(caller, asked)
         except KafkaError as error:
             self._log.warning("registry_rights_not_checked error=%s", error)
-            raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the rights now; try again") from None
+            raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the permissions now; try again") from None
         for right, is_held in zip(asked, answers, strict=True):
             known[right] = is_held
             lifetime_s = self._cache_s if is_held else min(self._cache_s, REFUSAL_S_MAX)

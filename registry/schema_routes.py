@@ -1,4 +1,4 @@
-"""The routes under `/schemas` and `/contexts`. A schema can be read with the right on one of its subjects."""
+"""The routes under `/schemas` and `/contexts`. A schema can be read with the permission on one of its subjects."""
 
 from __future__ import annotations
 

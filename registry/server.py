@@ -52,7 +52,7 @@ _PATIENCE_S: Final = 3.0
 _REMIND_S: Final = 30.0
 _PROBE_S: Final = 2.0
 _NEW_OBJECTS_AT_START: Final = 1_000_000
-_NO_DESCRIBE: Final = "the registry's user needs Describe on the cluster, to ask for its clients' rights"
+_NO_DESCRIBE: Final = "the registry's user needs Describe on the cluster, to ask for its clients' permissions"
 
 
 class RegistryServer:

@@ -20,7 +20,7 @@ async def set_config(call: Call, name: str = "") -> object:
     """Responds with the keys that were set."""
     scope = await _scope(call, name, Action.CONFIGURE)
     settings = bodies.settings(await call.body())
-    if alias := settings.get("alias"):  # an alias redirects the requests of other users, with their rights
+    if alias := settings.get("alias"):  # an alias redirects the requests of other users, with their permissions
         await call.require(Action.CONFIGURE, qualify(alias, split(scope)[0]))
     return await call.write(lambda state: configuration.set_config(state, scope, settings))
 
@@ -40,7 +40,7 @@ async def get_mode(call: Call, name: str = "") -> Json:
 async def set_mode(call: Call, name: str = "") -> object:
     """Sets the mode of a subject, of a context, or of the registry.
 
-    IMPORT also needs the right on the registry, because ids are shared by all subjects of a context.
+    IMPORT also needs the permission on the registry, because ids are shared by all subjects of a context.
     """
     scope = await _scope(call, name, Action.CONFIGURE)
     mode = bodies.mode(await call.body())
@@ -75,7 +75,7 @@ async def get_server_version(call: Call) -> Json:
 
 
 async def list_associations(call: Call, *resource: str) -> list[Json]:
-    """Returns an empty list. It needs no right, because confluent-kafka asks before its first record and stops if
+    """Returns an empty list. It needs no permission, because confluent-kafka asks before its first record and stops if
     refused.
     """
     return []

@@ -7,7 +7,7 @@ A program that starts a registry for a cluster on this machine writes:
     bootstrap.servers=127.0.0.1:9192        gRPC
 
 For a secure cluster, it adds the registry's own login and a certificate (that of the brokers will do). The registry
-then asks its clients for the passwords of the cluster's users (Basic), and applies their rights:
+then asks its clients for the passwords of the cluster's users (Basic), and applies their permissions:
 
     listeners=https://127.0.0.1:0
     ssl.keystore.location=<folder>/security/brokers.pem
@@ -118,7 +118,7 @@ class RegistrySettings:
         "authentication.method",
         "CLUSTER",
         _one_of("CLUSTER", "BASIC", "NONE"),
-        "CLUSTER: clients need logins and rights if the cluster's clients do. BASIC: they log in as users of a "
+        "CLUSTER: clients need logins and permissions if the cluster's clients do. BASIC: they log in as users of a "
         "password file. NONE: everybody may do everything.",
     )
     jaas_file: str | None = setting(
@@ -145,7 +145,7 @@ class RegistrySettings:
         "authentication.cache.ms",
         10_000,
         parse_int(minimum=0, maximum=3_600_000),
-        "How long a login or a right is remembered.",
+        "How long a login or a permission is remembered.",
     )
     host_names: tuple[str, ...] = setting(
         "host.name", tuple[str, ...](), _parse_names, "Names by which clients without a login may ask."

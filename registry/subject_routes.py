@@ -86,12 +86,14 @@ async def register(call: Call, name: str) -> Json:
         # Even a version that inherits the rules can defeat them, by dropping a tag or renaming a field.
         # An import is left to the next check.
         if not may_configure and not submission.id and (contract := registration.contract_of(state, subject)):
-            problem = f"'{contract.subject}' has rules, so a new version needs the right to configure the subject."
+            problem = f"'{contract.subject}' has rules, so a new version needs the permission to configure the subject."
             raise call.denied(Action.CONFIGURE, subject, problem)
         # Taking the highest id would leave none for others, and a context can never be removed.
         if not is_operator and (submission.id is not None or not state.has_context(split(subject)[0])):
             what = "create a context" if submission.id is None else "choose an id"
-            raise call.denied(Action.CONFIGURE, subject, f"To {what}, you need the right to configure the registry.")
+            raise call.denied(
+                Action.CONFIGURE, subject, f"To {what}, you need the permission to configure the registry."
+            )
         return decision
 
     response: Json = await call.run_with_parser(lambda answers: call.write(lambda state: decide(state, answers)))

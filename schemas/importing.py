@@ -59,7 +59,7 @@ def copy_registry(
 
     :param since: the previous result. With it, a call takes about a hundred requests however large the registries are.
         New schemas are still found at once, but other changes may take several calls, so leave it out of the last call.
-    :raises RegistryError: a registry does not answer, or the user lacks a right
+    :raises RegistryError: a registry does not answer, or the user lacks a permission
     """
     known, known_there = since.seen if since and since.seen else (Export(), Export())
     export = export_registry(source, known)

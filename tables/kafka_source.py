@@ -66,7 +66,7 @@ def klamm_error(error: Any, where: str = "") -> errors.KafkaError:
 def refusal_of(
     error: Any, kafka: Mapping[str, Any], operation: Operation, topic: str | None
 ) -> errors.KafkaError | None:
-    """Returns an error that names the missing right, if `error` is a refusal. Kafka sends only its code.
+    """Returns an error that names the missing permission, if `error` is a refusal. Kafka sends only its code.
 
     :param kafka: the client's settings
     :param operation: what the client has tried to do with the topic, or with its group
@@ -93,7 +93,7 @@ def klamm_errors() -> Iterator[None]:
 
 @contextmanager
 def named_refusals(kafka: Mapping[str, Any], operation: Operation, topic: str | None) -> Iterator[None]:
-    """Raises errors like `klamm_errors`, but a refusal names the missing right. See `refusal_of`."""
+    """Raises errors like `klamm_errors`, but a refusal names the missing permission. See `refusal_of`."""
     try:
         yield
     except ck.KafkaException as failure:

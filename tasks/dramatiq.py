@@ -138,7 +138,7 @@ class KlammBroker(dramatiq.Broker):
     def _may_run(self, message: dramatiq.Message[Any]) -> bool:
         """Returns False if queues are strict, and the message leads out of its queue.
 
-        Middleware sends callbacks and next steps with the worker's rights, so they count too.
+        Middleware sends callbacks and next steps with the worker's permissions, so they count too.
         """
         if not self._strict_queues:
             return True

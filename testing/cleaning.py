@@ -59,7 +59,7 @@ def snapshot(client: KitClient, baseline: Baseline) -> Kept:
 
 def clean(client: KitClient, baseline: Baseline) -> None:
     """Brings the cluster back to the baseline. Warns of consumers that still run."""
-    wait_for(lambda: restore_rules(client, baseline.kept[-1].rules), "settings and rights to be restored")
+    wait_for(lambda: restore_rules(client, baseline.kept[-1].rules), "settings and permissions to be restored")
     wait_for(lambda: _abort_transactions(client), "open transactions to end")
     for name in sorted(wait_for(lambda: group_ids(client.admin), "the list of groups") - baseline.kept[-1].groups):
         if not wait_for(partial(_delete_group, client.admin, name), f"group {name!r} to be deleted"):

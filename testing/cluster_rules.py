@@ -1,4 +1,4 @@
-"""Reads and restores what a test can change for the whole cluster: settings, quotas, rights, users and maintenance."""
+"""Reads and restores what a test can change in the cluster: settings, quotas, permissions, users and maintenance."""
 
 from __future__ import annotations
 

@@ -139,7 +139,7 @@ class Queue:
         settings = wait_for(lambda: queues.queue_settings(self._client.admin, self.name), "the settings of the queue")
         if not (topic := settings[DEAD_LETTER_TOPIC]):
             raise ClusterStateError(f"queue {self.name!r} has no dead-letter topic")
-        # A letter is written again if the leader changes at that moment.
+        # A dead letter is written again if the leader changes at that moment.
         letters = {
             origin[1:4]: DeadLetter(record=record, **{k: v for k, v in origin._asdict().items() if k != "group"})
             for record in reversed(Topic(self._client, topic).records())

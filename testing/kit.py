@@ -77,9 +77,9 @@ class Kit(Assertions):
     ) -> None:
         """Creates a kit. Without a `cluster`, the kit has one of its own, which `with` starts and removes.
 
-        `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and rights. With
-        `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`,
-        no further cluster is started ahead for a next test.
+        `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and permissions.
+        With `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`, no further
+        cluster is started ahead for a next test.
         """
         self.cluster: LocalCluster = cluster or LocalCluster(
             brokers,
@@ -217,7 +217,7 @@ class Kit(Assertions):
 
     def reset(self) -> None:
         """Heals the cluster and resets it: it then has no topics, groups, schemas, open transactions, changed settings
-        or rights.
+        or permissions.
 
         The topics of `klamm_topics` are there again, and empty. Quotas and added users go, too. Transactional ids stay
         known.

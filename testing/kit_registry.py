@@ -59,7 +59,7 @@ class KitRegistry:
         return [spec.port for spec in self._cluster.layout.registries]
 
     def client(self) -> RegistryClient:
-        """Returns a client that has all rights, and that no fault hits."""
+        """Returns a client that has all permissions, and that no fault hits."""
         from ..schemas.registry_client import RegistryClient, RegistrySettings
 
         self.start()

@@ -110,7 +110,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
         "klamm(brokers=3, controllers=1, settings={}, secure=False, bucket=False, isolated=False): choose the cluster "
-        "of the fixture klamm; a secure one needs TLS, a login and rights, one with a bucket can have tiered topics, "
+        "of the fixture klamm; a secure one needs TLS, a login and permissions, "
+        "one with a bucket can have tiered topics, "
         "and an isolated one is new for this test",
     )
     warning_report.configure(config)

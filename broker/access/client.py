@@ -1,4 +1,4 @@
-"""A client and its rights. Every class in this package checks its calls against them."""
+"""A client and its permissions. Every class in this package checks its calls against them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Client:
 
     @property
     def is_free(self) -> bool:
-        """True if nobody's rights are checked."""
+        """True if nobody's permissions are checked."""
         return not self.authorizer.enabled
 
     def may(
@@ -38,7 +38,7 @@ class Client:
         return allowed
 
     def note_denial(self, operation: Operation, resource_type: ResourceType, name: str) -> None:
-        """Remembers a missing right for the response."""
+        """Remembers a missing permission for the response."""
         if self.denials is not None:
             # Only topics can be reached without their names: by an id, or as the topics of a group.
             is_hidden = resource_type is ResourceType.TOPIC and not _SeesTopic(self)(name)

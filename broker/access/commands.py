@@ -1,4 +1,4 @@
-"""Checks a client's rights before its commands go to the controllers.
+"""Checks a client's permissions before its commands go to the controllers.
 
 A command about several topics is carried out for those that the client may change; the others get an error. Any other
 command is refused as a whole.
@@ -89,7 +89,7 @@ class ClientCommands:
         self._watch = watch
 
     async def submit(self, command: Command, timeout_ms: int) -> CommandResponse:
-        """Submits what the client's rights allow; see `AdminCommands.submit`.
+        """Submits what the client's permissions allow; see `AdminCommands.submit`.
 
         The controllers learn for whom the broker asks.
         """
@@ -103,7 +103,7 @@ class ClientCommands:
         return self.refusal(command) or await self._submit(command, timeout_ms)
 
     def refusal(self, command: Command) -> CommandResponse | None:
-        """Returns the response if the client lacks a right for this command, else None.
+        """Returns the response if the client lacks a permission for this command, else None.
 
         A handler whose command can be far larger than its request first asks with an empty one.
         """
@@ -133,7 +133,7 @@ class ClientCommands:
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=mistake)
         response = await self._commands.submit(command, timeout_ms)
         self._on_throttle(response.throttle_time_ms)
-        if response.error_code in REFUSED_RESOURCE:  # the controllers do not say which right is missing
+        if response.error_code in REFUSED_RESOURCE:  # the controllers do not say which permission is missing
             return self.refusal(command) or response
         if not command.create_topics.validate_only:
             self._watch.created(command.create_topics.topics, response.create_topics.topics)
@@ -160,7 +160,7 @@ class ClientCommands:
         del entries[:]
         entries.extend(allowed)
         response = CommandResponse()
-        if allowed:  # a client without rights gets nothing into the controllers' journal
+        if allowed:  # a client without permissions gets nothing into the controllers' journal
             response = await self._submit(command, timeout_ms)
             if response.error_code:
                 return response
@@ -178,7 +178,7 @@ class ClientCommands:
         name = entry.name
         if isinstance(entry, command_pb2.TopicReference) and not name:
             name = _name_of(entry.topic_id, image)
-            if name is None:  # the controllers may know the topic already, and then check the right themselves
+            if name is None:  # the controllers may know the topic already, and then check the permission themselves
                 may_delete = client.authorizer.allows_any(client.identity, items.operation, ResourceType.TOPIC)
                 return None if may_delete else _refused_topic(entry, ErrorCode.UNKNOWN_TOPIC_ID)
         return None if client.may(items.operation, ResourceType.TOPIC, name) else items.refused(entry)

@@ -1,4 +1,4 @@
-"""Remembers which rights a client has lacked during one call, so that the response can name them."""
+"""Remembers which permissions a client has lacked during one call, so that the response can name them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DENIALS_MAX: Final = 1_000
 
 
 class Denial(NamedTuple):
-    """A right that a client has lacked."""
+    """A permission that a client has lacked."""
 
     principal: str
     operation: Operation
@@ -37,7 +37,7 @@ class Denials:
             by_name.setdefault(denial.name, denial)
 
     def explain(self, code: int, message: str, name: str = "") -> str:
-        """Returns the message for an error. The general text of a refusal is replaced with the missing right.
+        """Returns the message for an error. The general text of a refusal is replaced with the missing permission.
 
         :param name: the resource's name, if the response has it next to the error
         """

@@ -1,7 +1,7 @@
-"""Checks a client's rights on consumer groups.
+"""Checks a client's permissions on consumer groups.
 
 Membership needs READ on the group. It is checked again after a wait, because the client may have lost it. Offsets need
-rights on their topics as well: a group can name any topic, and its offsets tell how many records the topic has.
+permissions on their topics as well: a group can name any topic, and its offsets tell how many records the topic has.
 """
 
 from __future__ import annotations

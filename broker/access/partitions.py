@@ -1,7 +1,7 @@
-"""Checks a client's rights on the partitions of this broker. Both listeners produce and fetch through here.
+"""Checks a client's permissions on the partitions of this broker. Both listeners produce and fetch through here.
 
-Rights are checked at each append and each read, so also when a fetch reads again after a wait (rule 29). Producing and
-fetching must stay fast, so the topics that were allowed are remembered here, until the rules of access change.
+Permissions are checked at each append and each read, so also when a fetch reads again after a wait (rule 29). Producing
+and fetching must stay fast, so the topics that were allowed are remembered here, until the rules of access change.
 """
 
 from __future__ import annotations
@@ -156,9 +156,9 @@ class ClientPartitions:
         """Returns the outcome for all batches of a topic that the client may not write to; None if it may.
 
         :param topic: "" if this broker does not know the topic's id yet. Nothing can be appended then, and the client
-            must hear that, not that it lacks a right: it would give up.
+            must hear that, not that it lacks a permission: it would give up.
         :param is_tool: the client says that it is one of Kafka's tools, which write to internal topics. That proves
-            nothing, so it also needs a right. Otherwise only coordinators write there.
+            nothing, so it also needs a permission. Otherwise only coordinators write there.
         """
         if self._are_checked():
             if transaction is not None and transaction.transactional_id not in self._transactional_ids:
@@ -189,7 +189,7 @@ class ClientPartitions:
         return ProduceOutcome(ErrorCode.POLICY_VIOLATION, refusal) if refusal else None
 
     def takes(self, beginning: PartitionProduce, size_bytes: int, transaction: ProducerTransaction | None) -> bool:
-        """Returns False if such a batch would be refused for the client's rights, its size, or another leader."""
+        """Returns False if such a batch would be refused for the client's permissions, its size, or another leader."""
         topic = beginning.topic
         if self.produce_error(topic, transaction) is not None:
             return False
@@ -279,7 +279,7 @@ class ClientPartitions:
         committed_only: bool = True,
         leader_only: bool = True,
     ) -> list[ListOffsetOutcome]:
-        """Looks up offsets in one topic if the client has the right; see `ReplicaManager.list_offsets`."""
+        """Looks up offsets in one topic if the client has the permission; see `ReplicaManager.list_offsets`."""
         if queries and not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic):
             return [ListOffsetOutcome(_TOPIC, _TOPIC.message)] * len(queries)
         return await self._replicas.list_offsets(
@@ -294,19 +294,19 @@ class ClientPartitions:
     async def epoch_end_offset(
         self, topic_partition: TopicPartition, leader_epoch: int, current_leader_epoch: LeaderEpoch | None
     ) -> EpochEndOffsetOutcome:
-        """Looks up the end of a leader epoch if the client has the right; see `ReplicaManager.epoch_end_offset`."""
+        """Looks up the end of a leader epoch if the client has permission; see `ReplicaManager.epoch_end_offset`."""
         if not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic_partition.topic):
             return EpochEndOffsetOutcome(_TOPIC)
         return await self._replicas.epoch_end_offset(topic_partition, leader_epoch, current_leader_epoch)
 
     def active_producers(self, topic_partition: TopicPartition) -> list[tuple[int, ProducerEntry]] | ErrorCode:
-        """Lists a partition's producers if the client has the right; see `ReplicaManager.active_producers`."""
+        """Lists a partition's producers if the client has the permission; see `ReplicaManager.active_producers`."""
         if not self._client.may(Operation.READ, ResourceType.TOPIC, topic_partition.topic):
             return _TOPIC
         return self._replicas.active_producers(topic_partition)
 
     async def delete_records(self, deletions: Sequence[RecordDeletion], timeout_ms: int) -> list[RecordDeletionOutcome]:
-        """Deletes records where the client has the right; see `ReplicaManager.delete_records`."""
+        """Deletes records where the client has the permission; see `ReplicaManager.delete_records`."""
         allowed = self._client.topics(Operation.DELETE, (deletion.topic_partition.topic for deletion in deletions))
         rest = [deletion for deletion in deletions if deletion.topic_partition.topic in allowed]
         for topic, number in dict.fromkeys(deletion.topic_partition for deletion in rest):
@@ -322,7 +322,7 @@ class ClientPartitions:
 def transaction_error(records: Buffer, transaction: ProducerTransaction | None) -> ProduceOutcome | None:
     """Refuses a transactional batch in a request without a transactional id.
 
-    There would be nothing to check rights for, and producer ids can be guessed (CVE-2018-17196).
+    There would be nothing to check permissions for, and producer ids can be guessed (CVE-2018-17196).
     """
     if transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG:
         return _NO_TRANSACTIONAL_ID

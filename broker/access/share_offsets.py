@@ -1,4 +1,4 @@
-"""Checks a client's rights to see and change the offsets of share groups. The rights are Kafka's (KIP-932)."""
+"""Checks a client's permissions to see and change the offsets of share groups. They are Kafka's (KIP-932)."""
 
 from __future__ import annotations
 

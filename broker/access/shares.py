@@ -1,6 +1,6 @@
-"""Checks a client's rights on the share partitions of this broker. It needs Read on the group and on each topic.
+"""Checks a client's permissions on the share partitions of this broker. It needs Read on the group and on each topic.
 
-Rights are checked at each request, and again when a fetch has waited (rule 29).
+Permissions are checked at each request, and again when a fetch has waited (rule 29).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Checks a client's rights on streams groups (KIP-1071).
+"""Checks a client's permissions on streams groups (KIP-1071).
 
 A member needs READ on the group and DESCRIBE on all topics of the topology. The broker creates missing internal topics
-in the name of the member whose heartbeat finds them missing, so with its rights and within its quota.
+in the name of the member whose heartbeat finds them missing, so with its permissions and within its quota.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Checks a client's rights on transactions.
+"""Checks a client's permissions on transactions.
 
-Producers need WRITE on the transactional id, and rights on the topics and groups that it is used with.
+Producers need WRITE on the transactional id, and permissions on the topics and groups that it is used with.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class ClientTransactions:
         return ProducerResult(error) if error else await self._transactions.end(request)
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
-        """Serves a producer's stream if the client has the right; see `TransactionCoordinator.attend`.
+        """Serves a producer's stream if the client has the permission; see `TransactionCoordinator.attend`.
 
         The end of such a stream can abort the open transaction.
         """
@@ -76,7 +76,7 @@ class ClientTransactions:
         return error or await self._transactions.attend(session)
 
     def record_heartbeat(self, session: ProducerSession) -> None:
-        """Heartbeats of a client that has lost its right do not count. So the end of its stream aborts nothing."""
+        """Heartbeats of a client that has lost its permission do not count. So the end of its stream aborts nothing."""
         if not self._error(Operation.WRITE, session.transactional_id):
             self._transactions.record_heartbeat(session)
 

@@ -1,4 +1,4 @@
-"""One client's view of the broker's components, limited by its rights. Both listeners create one for each client."""
+"""One client's view of the broker's components, limited by its permissions. Both listeners create one per client."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from ..transactions.marker_writer import MarkerWriter
 
 _OF_OPERATORS: Final = (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.CREATE)
-"""Rights to the cluster. Their owners also name what does not exist yet, or all groups, users and ACLs."""
+"""Permissions to the cluster. Their owners also name what does not exist yet, or all groups, users and ACLs."""
 _ENTRIES_PER_NAME: Final = 2
 """A fetch can add a partition to its session in one list, and remove it in another."""
 
@@ -76,7 +76,7 @@ class ClientView:
     called: str = field(init=False, default="")  # the name that the client has given itself: `client.id`
     software: str = field(init=False, default="")  # the name and version of its library, if it has sent them
     throttle_ms: int = field(init=False, default=0)  # how long the controllers want it to pause
-    denials: Denials | None = field(init=False, default=None)  # collects the rights that a gRPC call has lacked
+    denials: Denials | None = field(init=False, default=None)  # collects the permissions that a gRPC call has lacked
     _partitions: ClientPartitions | None = field(init=False, default=None, repr=False, compare=False)
 
     def take_throttle_ms(self) -> int:
@@ -142,7 +142,7 @@ class ClientView:
 
 
 def entries_max(client: Client, image: MetadataImage) -> int:
-    """Returns how many entries a request may have, by the rights of its client.
+    """Returns how many entries a request may have, by the permissions of its client.
 
     Both listeners count them before any work.
 

@@ -38,7 +38,7 @@ _SECRET_NAME: Final = re.compile(r"(aws|azure|google)_\w*(key|secret|token)", re
 _HINTS: Final = {
     "400": "; check remote.log.storage.region and the keys",
     "401": "; check the keys",
-    "403": "; check the keys, their rights and this machine's clock",
+    "403": "; check the keys, their permissions and this machine's clock",
     "404": "; check remote.log.storage.url, and create the bucket",
 }
 _OBJECT_LOCK_HINT: Final = "; a bucket with Object Lock needs AWS_CHECKSUM_ALGORITHM=sha256 beside the keys"

@@ -1,4 +1,4 @@
-"""Keeps a mover for each partition of an inbox or a ladder that this broker leads. It checks no rights."""
+"""Keeps a mover for each partition of an inbox or a ladder that this broker leads. It checks no permissions."""
 
 from __future__ import annotations
 

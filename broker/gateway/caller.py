@@ -1,4 +1,4 @@
-"""A client of plain records: its login, its rights, its quota and its memory."""
+"""A client of plain records: its login, its permissions, its quota and its memory."""
 
 from __future__ import annotations
 

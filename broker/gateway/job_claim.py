@@ -1,6 +1,6 @@
 """The field `Job.claim`, with which a job's holder can ask the partition's next leader for its lock (rule S10). Pure.
 
-It is not signed. A client with the rights to take jobs gains nothing by forging one; see `shares/claims.py`.
+It is not signed. A client with the permissions to take jobs gains nothing by forging one; see `shares/claims.py`.
 """
 
 from __future__ import annotations

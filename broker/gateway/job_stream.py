@@ -67,7 +67,7 @@ class JobStream:
     ) -> None:
         """Checks the subscription, and prepares the stream.
 
-        :raises KafkaError: the subscription is not valid, or the client lacks a right.
+        :raises KafkaError: the subscription is not valid, or the client lacks a permission.
         """
         self._forwarder = forwarder
         self._topics = _topics_of(subscription)
@@ -110,7 +110,7 @@ class JobStream:
 
         Acknowledgements that were read get their results before an error ends the stream.
 
-        :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a right.
+        :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a permission.
         """
         try:
             if not first.subscription.held:  # otherwise it has joined before, and its locks must not wait
@@ -142,7 +142,9 @@ class JobStream:
     def _resume(self, held: Iterable[Job]) -> None:
         """Takes over the jobs that can have locks. The renewal of any other would be repeated for ever."""
         image = self._forwarder.image()
-        topics = filter(None, map(image.topics.get, self._topics))  # the client's rights were checked only for these
+        topics = filter(
+            None, map(image.topics.get, self._topics)
+        )  # the client's permissions were checked only for these
         partition_counts = {topic.name: len(topic.partitions) for topic in topics}
         locks_max = self._shares.settings(self.group_id).share_partition_max_record_locks
         job_counts: Counter[tuple[str, int]] = Counter()
@@ -267,7 +269,7 @@ class JobStream:
         self._check_rights()
 
     def _check_rights(self) -> None:
-        """Checks the client's rights, at each request, delivery and renewal (rule 29).
+        """Checks the client's permissions, at each request, delivery and renewal (rule 29).
 
         It is cheap unless the ACLs have changed.
         """

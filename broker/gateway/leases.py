@@ -147,7 +147,7 @@ class _Lease:
         self.member.change_partitions(self._topics, ())
 
     def claim(self, asked: ForwardedRequest.OpenSession) -> None:
-        """Claims the jobs that the client has. The gateway has checked its rights for the session's partitions."""
+        """Claims the jobs that the client has. The gateway has checked its permissions for the session's partitions."""
         claims: defaultdict[TopicIdPartition, list[Claim]] = defaultdict(list)
         for record in asked.kept:
             name = self._partitions.get((record.topic, record.partition))

@@ -33,7 +33,7 @@ async def read(forwarder: Forwarder, caller: Caller, request: ReadRequest) -> Re
     while True:
         response = await _ask_leader(forwarder, caller, request, await caller.before_fetch(RESPONSE_BYTES))
         caller.check_login()
-        caller.check_readable(request.topic)  # the client may have lost the right during a wait (rule 29)
+        caller.check_readable(request.topic)  # the client may have lost the permission during a wait (rule 29)
         if response.records and not caller.may_be_sent(response.ByteSize):
             response = ReadResponse(next_offset=response.records[0].offset, end_offset=response.end_offset)
         # Skip markers and aborted records, so that an empty response means that the client has reached the end.

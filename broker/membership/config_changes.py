@@ -60,7 +60,7 @@ class _Outcome(NamedTuple):
 
 @dataclass(frozen=True)
 class ConfigChanges:
-    """One per broker. The client's rights must have been checked."""
+    """One per broker. The client's permissions must have been checked."""
 
     describer: ConfigDescriber
     check: Callable[[Mapping[str, str]], Awaitable[None]]

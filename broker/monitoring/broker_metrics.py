@@ -241,4 +241,6 @@ def security_families(listeners: Sequence[str], logins: LoginCounts, authorizer:
             *samples(logins.expired),
         )
     if authorizer.enabled:
-        yield counter("klamm_access_denials_total", "How often this broker has refused a right.", authorizer.denials)
+        yield counter(
+            "klamm_access_denials_total", "How often this broker has refused a permission.", authorizer.denials
+        )

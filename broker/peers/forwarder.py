@@ -1,4 +1,4 @@
-"""Appends to and reads from any partition of the cluster, wherever its leader is. It checks no rights."""
+"""Appends to and reads from any partition of the cluster, wherever its leader is. It checks no permissions."""
 
 from __future__ import annotations
 

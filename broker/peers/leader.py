@@ -1,4 +1,4 @@
-"""Serves forwarded appends and reads from the partitions that this broker leads. It checks no rights."""
+"""Serves forwarded appends and reads from the partitions that this broker leads. It checks no permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Identifies the client of a gRPC call, and gives it a view of the broker that is limited by its rights."""
+"""Identifies the client of a gRPC call, and gives it a view of the broker that is limited by its permissions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""An interceptor that refuses requests with more entries than their client's rights can justify.
+"""An interceptor that refuses requests with more entries than their client's permissions can justify.
 
 The limit is that of `access/view.py`. A request beyond it is not even parsed. A broker without an authorizer
-has no such guard, because there every client has all rights.
+has no such guard, because there every client has all permissions.
 """
 
 from __future__ import annotations
@@ -60,7 +60,9 @@ class EntryGuard(grpc.aio.ServerInterceptor):
             if has_more_entries(data, kind, ELEMENTS_FOR_ANYBODY):
                 limit = self._entries_max(context)
                 if limit == ELEMENTS_FOR_ANYBODY or has_more_entries(data, kind, limit):
-                    raise InvalidRequestError(f"with the rights of this client, a request may have {limit} entries")
+                    raise InvalidRequestError(
+                        f"with the permissions of this client, a request may have {limit} entries"
+                    )
             return handler.request_deserializer(data)
 
         serializer = handler.response_serializer

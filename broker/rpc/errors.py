@@ -16,7 +16,7 @@ __all__ = ["Context", "abort", "abort_with", "abort_without", "check_count", "en
 
 
 async def abort(context: Context, code: ErrorCode, message: str = "") -> NoReturn:
-    """Ends the call with the gRPC status of `code`. A refusal names the right that the client has lacked."""
+    """Ends the call with the gRPC status of `code`. A refusal names the permission that the client has lacked."""
     if denials := DENIALS_OF_CALL.get():
         message = denials.explain(code, message)
     await end_call(context, *ending_with(code, message))
@@ -30,7 +30,7 @@ def ending_with(code: ErrorCode, message: str = "") -> tuple[grpc.StatusCode, st
 
 
 async def abort_without(context: Context, operation: Operation) -> NoReturn:
-    """Ends the call of a client that lacks a right to the cluster."""
+    """Ends the call of a client that lacks a permission to the cluster."""
     error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     await abort(context, error, f"{error.message}; that takes {operation.label} on the cluster")
 

@@ -56,7 +56,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
                 check_publish(caller, request)
                 if (throttle := caller.view.throttle) is not None:
                     await while_logged_in(throttle.before_produce(caller.peer, request.ByteSize()), caller.check_login)
-                    check_publish(caller, request)  # the client may have lost the right during the wait
+                    check_publish(caller, request)  # the client may have lost the permission during the wait
                 response = await Publication(self._forwarder, caller, request, self._clock.wall_ms()).publish()
         except KafkaError as error:
             await abort_with(context, error)

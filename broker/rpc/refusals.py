@@ -1,7 +1,8 @@
 """An interceptor that makes each refusal in a response name the user, the operation and the resource.
 
-The methods only set error codes. The text comes from the checks that have really failed, so no second table of rights
-has to be kept up to date. Methods that stream their responses outlive such a list, and call `refusal_text` themselves.
+The methods only set error codes. The text comes from the checks that have really failed, so no second table of
+permissions has to be kept up to date. Methods that stream their responses outlive such a list, and call `refusal_text`
+themselves.
 """
 
 from __future__ import annotations

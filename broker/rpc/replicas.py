@@ -2,7 +2,7 @@
 
 Operators use them to delete old records, verify a replica, discard records that are damaged on every replica (rule 39),
 and manage records that were set aside (rule 36). Set-aside folders belong to the broker's disk, and their records to a
-topic, so those calls need a right on both.
+topic, so those calls need a permission on both.
 """
 
 from __future__ import annotations

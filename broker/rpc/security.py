@@ -1,4 +1,4 @@
-"""The calls of the gRPC service Broker for ACLs, quotas, SCRAM users, and the rights of a client."""
+"""The calls of the gRPC service Broker for ACLs, quotas, SCRAM users, and the permissions of a client."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ class SecurityCalls(AdminCalls):
         authorizer = self._parts.authorizer
         if request.ListFields() and not caller.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
-        await check_count(context, request.rights, RIGHTS_PER_REQUEST_MAX, "rights")
+        await check_count(context, request.rights, RIGHTS_PER_REQUEST_MAX, "permissions")
         try:
             client = self._client_in(request) or caller.client
             allowed = [authorizer.would_allow(client, *_right(right)) for right in request.rights]
@@ -174,7 +174,7 @@ def _derived(upsertion: broker_pb2.UserScramCredentialUpsertion) -> security_pb2
 
 
 def _right(right: DescribeRightsRequest.Right) -> tuple[Operation, ResourceType, str | None]:
-    """Decodes a right that a client asks about.
+    """Decodes a permission that a client asks about.
 
     :raises ValueError: an unknown number, or a name that is too long
     """

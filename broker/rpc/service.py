@@ -103,12 +103,12 @@ def _transaction_of(request: broker_pb2.ProduceRequest) -> ProducerTransaction |
 
 
 def _produce_error_text(client: ClientView, error: ErrorCode, topic: str, transactional_id: str) -> str:
-    """Returns the message of an error, which names the missing right if it is a refusal."""
+    """Returns the message of an error, which names the missing permission if it is a refusal."""
     if error is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
         return client.rights.needs(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id)
     if error is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return error.message
-    # An inbox takes the right on its topic. Going by the name does not reveal whether either exists.
+    # An inbox takes the permission on its topic. Going by the name does not reveal whether either exists.
     target = topic.removesuffix(INBOX_SUFFIX)
     may_write_target = client.allows(Operation.WRITE, ResourceType.TOPIC, target, audited=False)
     return client.rights.needs(Operation.WRITE, ResourceType.TOPIC, topic if may_write_target else target)

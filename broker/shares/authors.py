@@ -1,4 +1,4 @@
-"""Applies a user's rights and quota to what the broker writes for a share group that this user has set up."""
+"""Applies a user's permissions and quota to what the broker writes for a share group that this user has set up."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Authors:
             return None
         topics = settings.share_queue_topics or topic
         return (
-            f"{reason}. A user with that right can take it over with "
+            f"{reason}. A user with that permission can take it over with "
             f"`klamm configs alter --group {group_id} share.queue.topics={topics}`"
         )
 

@@ -1,11 +1,11 @@
 """Writes the dead letters of one share partition, each at least once.
 
-Kafka gives up after five attempts, and archives the record without a letter. Here it stays ARCHIVING until its letter
+Kafka gives up after five attempts, and archives the record without a dead letter. Here it stays ARCHIVING until that
 is written, and the reason is shown in the log, in the group's progress and among the cluster's problems.
 
-The broker writes in its own name, so it checks the rights of the users who have asked for that, at each write. The one
-who has named the topic needs Write on it. For a copy, that user and the one who has turned copies on need Read on the
-source.
+The broker writes in its own name, so it checks the permissions of the users who have asked for that, at each write. The
+one who has named the topic needs Write on it. For a copy, that user and the one who has turned copies on need Read on
+the source.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class DeadLetterWriter:
         return self._settings().errors_deadletterqueue_topic_name
 
     async def _write(self, core: SharePartition) -> str:
-        """Writes what it can. Returns why some letters must wait; "" if none does."""
+        """Writes what it can. Returns why some dead letters must wait; "" if none does."""
         name = self._topic_name
         image = self._forwarder.image()
         if name == self._origin.topic:
@@ -142,7 +142,7 @@ class DeadLetterWriter:
     def _skip_letters(self, core: SharePartition) -> None:
         """Archives records without dead letters, for a group that reads its own dead-letter topic.
 
-        The records are there already, and new letters would loop.
+        The records are there already, and new dead letters would loop.
         """
         for first_offset, last_offset, _, _ in core.dead_letter_ranges():
             logger.info("dead_letters_failed_again origin=%s offsets=%d-%d", self._origin, first_offset, last_offset)
@@ -153,7 +153,7 @@ class DeadLetterWriter:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
-        command.principal, command.client_host = author  # the controllers check the right to create it
+        command.principal, command.client_host = author  # the controllers check the permission to create it
         response = await self._submit(command, self._timeout_ms)
         outcome = response if response.error_code else response.create_topics.topics[0]
         if outcome.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
@@ -175,7 +175,7 @@ class DeadLetterWriter:
             if offset >= start_offset and size > config.batch_bytes_max
         }
 
-    # --- letters ---------------------------------------------------------------------------------------------
+    # --- dead letters ----------------------------------------------------------------------------------------
 
     async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
         settings = self._settings()

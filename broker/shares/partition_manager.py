@@ -1,4 +1,4 @@
-"""Manages the share partitions that one broker leads, and the members that read them. It checks no rights.
+"""Manages the share partitions that one broker leads, and the members that read them. It checks no permissions.
 
 A member is a `ShareMember`, and a partition as one group reads it is a `LedPartition`. Their modules are imported
 when they are first needed, because most clusters have no share group.

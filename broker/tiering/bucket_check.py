@@ -113,7 +113,7 @@ class BucketCheck:
         elif self._checks == _TIDY_AFTER:
             await self._tidy(None)
         self._checks += 1
-        if key := bucket.failed_key:  # the rights or the storage class of objects may differ from the marker's
+        if key := bucket.failed_key:  # the permissions or the storage class of objects may differ from the marker's
             await self._step("read", self._read_again(key))
 
     async def _read_again(self, key: str) -> None:

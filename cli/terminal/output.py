@@ -267,7 +267,7 @@ def suggesting(names: Iterable[str], known: Callable[[], Iterable[str]]) -> Iter
 
 def check_deletion(what: str, names: Sequence[str], known: Callable[[], Iterable[str]]) -> None:
     """Fails if one of several topics or groups is unknown, because the cluster would still delete the others."""
-    if len(names) == 1:  # the cluster's own error tells a missing name from a missing right
+    if len(names) == 1:  # the cluster's own error tells a missing name from a missing permission
         return
     existing = set(known())
     for name in names:

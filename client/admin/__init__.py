@@ -1,4 +1,4 @@
-"""The admin client: topics and brokers, groups, transactions, and users with their rights."""
+"""The admin client: topics and brokers, groups, transactions, and users with their permissions."""
 
 from .client_warnings import ClientWarningInfo, ClientWarningList
 from .cluster import Admin, AsyncAdmin

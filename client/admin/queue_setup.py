@@ -47,7 +47,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
     async def count_dead_letters(self, group_id: str) -> int | None:
         """Returns how many records in a queue's dead-letter topic have not been sent back.
 
-        If queues share that topic, the letters of the others count too. None means that the number is not known,
+        If queues share that topic, the dead letters of the others count too. None means that the number is not known,
         because a leader does not answer, or you may not describe the settings of the group or its topic.
         """
         resource = ConfigResource(ConfigResourceType.GROUP, group_id)
@@ -126,7 +126,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
                     raise
                 await asyncio.sleep(0.05)
             except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
-                advice = f"A user with more rights must set up the queue first: klamm queues setup {name}"
+                advice = f"A user with more permissions must set up the queue first: klamm queues setup {name}"
                 raise type(error)(f"{error}. {advice}") from None
 
 
@@ -147,7 +147,7 @@ async def _ensure(
     topics = topics or sorted(begun) or [name]
     own = {entry.name: entry.value or "" for entry in entries if entry.source == "GROUP"}
     wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
-    # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
+    # Not what the group has already: brokers would write another user's dead letters with the caller's permissions.
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
     dead_letters = wanted[DEAD_LETTER_TOPIC]
     is_new = False
@@ -164,7 +164,7 @@ async def _ensure(
     if DEAD_LETTER_TOPIC in changes and dead_letters:
         is_new = await _ensure_dead_letters(admin, dead_letters, topics, enable=True)
     elif dead_letters:
-        with suppress(TopicAuthorizationFailedError):  # workers need no rights on it
+        with suppress(TopicAuthorizationFailedError):  # workers need no permissions on it
             await _ensure_dead_letters(admin, dead_letters, topics, enable=False)
     try:
         if changes:

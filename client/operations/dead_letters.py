@@ -1,10 +1,10 @@
 """The dead letters of a share group (KIP-1191) or a service: reads them, sends them back, or discards them.
 
 A dead letter stays in its topic when it is sent back. The progress is stored as the committed offsets of a
-consumer group, in one transaction with the records. So neither a second run nor two at once send a letter twice.
+consumer group, in one transaction with the records. So neither a second run nor two at once send a dead letter twice.
 
-A service writes its own letters and commits its own offsets, so it can forge both. A job is written with the rights of
-the operator, and its letter is therefore compared with the original record first.
+A service writes its own dead letters and commits its own offsets, so it can forge both. A job is written with the
+permissions of the operator, and its dead letter is therefore compared with the original record first.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _EXAMPLES_MAX: Final = 20
 _CONSUMER: Final[Mapping[str, Any]] = {
     "auto_offset_reset": "earliest",
     "default_api_timeout_ms": 15_000,
-    # A service writes a letter again if its transaction is aborted, and an aborted job must not come back committed.
+    # A service writes a dead letter again if its transaction is aborted, and that job must not come back committed.
     "isolation_level": "read_committed",
     # After a seek to an original, the next fetch must not wait behind one at the end of a partition.
     "fetch_max_wait_ms": 10,
@@ -106,7 +106,7 @@ class SentBack(NamedTuple):
     """The result of `DeadLetters.send_back`."""
 
     jobs_by_topic: Mapping[str, int]
-    lost: list[LostJobError]  # why the other letters were skipped
+    lost: list[LostJobError]  # why the other dead letters were skipped
     letters: Selection
 
     @property
@@ -156,7 +156,7 @@ class DeadLetters:
         with_sent: bool = False,
         on_other: Callable[[ConsumerRecord], object] = lambda _: None,
     ) -> None:
-        """Reads the letters that are in the topic now, in order within each partition.
+        """Reads the dead letters that are in the topic now, in order within each partition.
 
         Those that were sent back are left out unless `with_sent`. Queues can share a topic: `on_other` gets the rest.
         """
@@ -230,9 +230,9 @@ class DeadLetters:
         return SentBack(sender.sent, lost, chosen)
 
     def plan_discard(self, limit: int | None = None) -> Selection:
-        """Returns the first `limit` letters that were not sent back, or all. Changes nothing.
+        """Returns the first `limit` dead letters that were not sent back, or all. Changes nothing.
 
-        A log can only lose its beginning, so this refuses letters that come after a record that is not the queue's.
+        A log can only lose its beginning, so this refuses dead letters that follow a record that is not the queue's.
         """
         check_trimmable(self._admin, self.topic)
         chosen = self._new_selection()
@@ -252,7 +252,7 @@ class DeadLetters:
         return chosen
 
     def discard(self, letters: Selection) -> None:
-        """Deletes the letters that `plan_discard` has returned, and the older ones, which were sent back."""
+        """Deletes the dead letters that `plan_discard` has returned, and the older ones, which were sent back."""
         self._new_selection(letters)
         self._admin.delete_records({(self.topic, number): offsets.stop for number, offsets in letters.offsets.items()})
 
@@ -307,8 +307,8 @@ def job_of(
     """Returns the record whose key, value and headers must be written again.
 
     :param partitions: those that the group reads. A forged dead letter must not get records into other topics
-    :param trust_copies: if the letter has a copy, return it without reading the original
-    :raises UnverifiedCopyError: the letter has a copy, but the original is missing or differs
+    :param trust_copies: if the dead letter has a copy, return it without reading the original
+    :raises UnverifiedCopyError: the dead letter has a copy, but the original is missing or differs
     :raises LostJobError: the group does not read the partition, or there is neither a copy nor an original
     """
     origin = letter.origin
@@ -360,10 +360,10 @@ class Sender:
         limit: int | None,
         skip_lost: bool,
     ) -> list[LostJobError]:
-        """Sends the first `limit` letters that `read` passes on. Returns why some were skipped.
+        """Sends the first `limit` dead letters that `read` passes on. Returns why some were skipped.
 
-        :raises LostJobError: without `skip_lost`; the letters before this one are sent
-        :raises KafkaError: a transaction has failed, so none of its letters counts as sent back
+        :raises LostJobError: without `skip_lost`; the dead letters before this one are sent
+        :raises KafkaError: a transaction has failed, so none of its dead letters counts as sent back
         """
         lost: list[LostJobError] = []
         numbers = itertools.count()

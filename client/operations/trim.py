@@ -93,7 +93,7 @@ def _is_only_compacted(admin: Admin, topic: str) -> bool:
     try:
         (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
     except TopicAuthorizationFailedError:
-        return False  # a user may delete records without the right to read settings; the brokers then decide
+        return False  # a user may delete records without the permission to read settings; the brokers then decide
     policy = next(entry.value for entry in entries if entry.name == "cleanup.policy")
     return "compact" in policy and "delete" not in policy
 

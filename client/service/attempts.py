@@ -56,7 +56,7 @@ class Attempts:
         self.time_limit_ms = time_limits[self._time_limit_name]
 
     def handle(self, record: ConsumerRecord, began_ms: int) -> Generator[InUserCode, Any, bool]:
-        """Calls the handler, or sends a dead letter. Returns False if a letter is needed, but has no topic."""
+        """Calls the handler, or sends a dead letter. Returns False if a dead letter is needed, but has no topic."""
         suspect = self.suspects.get(record)
         if suspect is not None:
             suspect.may_retry_early = False  # until it fails through its own fault again

@@ -35,7 +35,7 @@ class Fault(Enum):
 
     RECORD = auto()  # the error uses up one of the record's attempts
     OUTAGE = auto()  # the work is repeated for as long as it takes
-    SETUP = auto()  # no record could succeed, for example because a right is missing, so the service ends
+    SETUP = auto()  # no record could succeed, for example because a permission is missing, so the service ends
 
 
 def fault_of(error: BaseException) -> Fault:

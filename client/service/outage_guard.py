@@ -36,7 +36,7 @@ class OutageGuard:
 
     @property
     def needs_trial(self) -> bool:
-        """True if only old successes permit another letter, so that new records must show if the handler works."""
+        """True if only old successes permit another dead letter, so that new records must show if the handler works."""
         return self._letters_since_success + 1 >= self._limit
 
     def trial_ended(self, failure_count: int) -> None:

@@ -1,6 +1,6 @@
-"""Checks that a client has the rights for a command that a broker submits on its behalf.
+"""Checks that a client has the permissions for a command that a broker submits on its behalf.
 
-The broker asks first, and then the active controller, which has the newest ACLs: a right that was taken away
+The broker asks first, and then the active controller, which has the newest ACLs: a permission that was taken away
 a moment ago is gone. A command without a principal is the broker's own.
 """
 
@@ -60,7 +60,7 @@ class MissingRight(NamedTuple):
 
 
 def missing_right(command: Command, image: MetadataImage, authorization: Authorization) -> MissingRight | None:
-    """Returns the first right that the command needs and its principal lacks; None if it may be carried out."""
+    """Returns the first permission that the command needs and its principal lacks; None if it may be carried out."""
     if not command.principal or not authorization.enabled:
         return None
 
@@ -79,7 +79,7 @@ def missing_right(command: Command, image: MetadataImage, authorization: Authori
 
 
 def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Right]:
-    """Yields the rights that the command needs. A broker's own commands are never sent for a client."""
+    """Yields the permissions that the command needs. A broker's own commands are never sent for a client."""
     topic = ResourceType.TOPIC
     if kind == "create_topics":
         for created in command.create_topics.topics:

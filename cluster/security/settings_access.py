@@ -30,7 +30,7 @@ AUTHORIZATION_FAILED: Final = {
 
 
 class FurtherRight(NamedTuple):
-    """A right, and the message for a client that lacks it."""
+    """A permission, and the message for a client that lacks it."""
 
     operation: Operation
     resource_type: ResourceType
@@ -53,8 +53,8 @@ def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceTyp
 
 
 def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iterator[FurtherRight]:
-    """Yields the rights that a change of settings needs besides AlterConfigs, because it does more than that right
-    names.
+    """Yields the permissions that a change of settings needs besides AlterConfigs, because it does more than that
+    permission names.
 
     Kafka asks for none of them. There, whoever may set quotas can also give a super user a password.
     """

@@ -69,7 +69,7 @@ _IGNORED: Final = {
     """,
     "Klamm always does this": "controlled.shutdown.enable transaction.partition.verification.enable",
     "no kind of group can be switched off with it": "group.coordinator.rebalance.protocols",
-    "a listener opens when the node can check the rights of its clients": "early.start.listeners",
+    "a listener opens when the node can check the permissions of its clients": "early.start.listeners",
     "new replicas may be placed in every directory": "cordoned.log.dirs",
     "Klamm needs no share coordinator: a share group's state is in __consumer_offsets": """
         group.share.initialize.retry.interval.ms share.coordinator.
@@ -90,7 +90,7 @@ _IGNORED: Final = {
         sasl.client.callback.handler.class sasl.login. sasl.oauthbearer.assertion. sasl.oauthbearer.client.credentials.
         sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url
     """,
-    "rights depend on the user alone, as with Kafka's own authorizer": "sasl.oauthbearer.scope.claim.name",
+    "permissions depend on the user alone, as with Kafka's own authorizer": "sasl.oauthbearer.scope.claim.name",
     "chooses a part of Java's TLS": """
         ssl.keymanager.algorithm ssl.protocol ssl.provider ssl.secure.random.implementation ssl.trustmanager.algorithm
     """,

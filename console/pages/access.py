@@ -36,7 +36,7 @@ async def page(request: Request) -> Response:
         if error.error_code is not ErrorCode.SECURITY_DISABLED:
             raise
         has_authorizer = False
-    quotas = await if_allowed(admin.describe_client_quotas())  # they need another right than the ACLs
+    quotas = await if_allowed(admin.describe_client_quotas())  # they need another permission than the ACLs
     limits = [
         (quota.entity, *limit) for quota in matching_quotas(quotas or (), {}) for limit in sorted(quota.limits.items())
     ]

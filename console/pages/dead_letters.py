@@ -68,7 +68,7 @@ async def newest_letters(request: Request, group_id: str, topic: str) -> NewestL
 
 
 async def _with_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
-    """Runs blocking work with clients that have the visitor's rights."""
+    """Runs blocking work with clients that have the visitor's permissions."""
     admit_reader(request)
     settings = visit_of(request).workspace.settings
     queue = request.path_params["queue"]

@@ -75,7 +75,7 @@ class LocalNodes:
 
 
 class Watcher:
-    """Follows one cluster with the rights of one user. `run` it as a task."""
+    """Follows one cluster with the permissions of one user. `run` it as a task."""
 
     def __init__(self, admin: Callable[[], AsyncAdmin], nodes: LocalNodes | None = None) -> None:
         self._admin = admin

@@ -173,7 +173,7 @@ class DiskFiles:
 
     def read(self, path: Path) -> bytes | None:
         try:
-            return path.read_bytes()  # needs no right to write, unlike `_DISK.open`
+            return path.read_bytes()  # needs no permission to write, unlike `_DISK.open`
         except FileNotFoundError:
             return None
 

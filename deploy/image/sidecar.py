@@ -1,4 +1,4 @@
-"""`python -m klamm.deploy.image.sidecar`: the second container of a pod, for work that needs more rights than a node.
+"""`python -m klamm.deploy.image.sidecar`: a pod's second container, for work that needs more permissions than a node.
 
 It records in a config map that the pod's controller has been formatted, so that the loss of all volumes is not taken
 for a first start. The node cannot do that, because the pod's account can also read the key of the certificate

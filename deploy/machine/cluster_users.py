@@ -1,4 +1,4 @@
-"""Adds users to a running secure cluster and gives them rights, for tests that need more than "app" and "admin"."""
+"""Adds users to a secure cluster and gives them permissions, for tests that need more than "app" and "admin"."""
 
 from __future__ import annotations
 
@@ -70,9 +70,9 @@ class ClusterUsers:
     def allow(
         self, user: str, operations: tuple[str, ...], topic: str | None, group: str | None, transactional_id: str | None
     ) -> None:
-        """Grants rights to a user. See `LocalCluster.allow`."""
+        """Grants permissions to a user. See `LocalCluster.allow`."""
         self._check_secure()
-        self._password(user)  # nobody would notice that a misspelled user got the right
+        self._password(user)  # nobody would notice that a misspelled user got the permission
         acls = access_control_entries(user, operations, topic, group, transactional_id)
         self._as_admin().create_acls(acls)
         self._await_brokers()
@@ -91,7 +91,7 @@ class ClusterUsers:
 
     def _check_secure(self) -> None:
         if not self.layout.is_secure:
-            raise ClusterStateError("this cluster has no users and no rights; create it with secure=True")
+            raise ClusterStateError("this cluster has no users and no permissions; create it with secure=True")
 
     def _as_admin(self) -> Admin:
         self._check_secure()

@@ -1,7 +1,7 @@
 """Refuses a cluster's folder that somebody else may have prepared.
 
-Nodes run with the rights of their user, and follow the settings and links in the folder. With those, a stranger could
-have them show or overwrite any file of that user.
+Nodes run with the permissions of their user, and follow the settings and links in the folder. With those, a stranger
+could have them show or overwrite any file of that user.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     <folder>/security/ca.pem          what clients must trust
     <folder>/security/brokers.pem     key and certificate of the brokers
     <folder>/security/admin/password  of the super user
-    <folder>/security/app/password    of a user without any right
+    <folder>/security/app/password    of a user without any permission
     <folder>/security/app/*           the settings with which each client logs in (client_settings.py)
 
 Only the user who has started the cluster can read them.
@@ -26,7 +26,7 @@ from .quorum_formation import is_formed
 ADMIN: Final = "admin"
 """The super user. Klamm's own commands log in with this name."""
 APP: Final = "app"
-"""The user for the program that is tested. It has no rights until it is given some."""
+"""The user for the program that is tested. It has no permissions until it is given some."""
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256")
 """Each user gets credentials for both mechanisms. PLAIN checks the same passwords."""
 _FOLDER: Final = "security"
@@ -54,7 +54,7 @@ def broker_config(folder: Path) -> dict[str, str]:
 
 
 def registry_config(folder: Path) -> dict[str, str]:
-    """Returns the settings by which the schema registry serves HTTPS, and asks for the logins and rights of the
+    """Returns the settings by which the schema registry serves HTTPS, and asks for the logins and permissions of the
     cluster.
     """
     return {
@@ -64,7 +64,7 @@ def registry_config(folder: Path) -> dict[str, str]:
         "sasl.plain.username": ADMIN,
         "sasl.plain.password": read_password(folder, ADMIN),
         "ssl.cafile": str(authority_path(folder)),
-        "authentication.cache.ms": "0",  # a test expects a right to count as soon as it has given it
+        "authentication.cache.ms": "0",  # a test expects a permission to count as soon as it has given it
     }
 
 

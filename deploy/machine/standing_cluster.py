@@ -372,7 +372,8 @@ def _check_origin(folder: Path, state: Any) -> None:
     if settings := settings + links_out_of(folder, _OWN_NAMES):
         shown = "".join(f"\n  {line!r}" for line in settings)
         raise ClusterStateError(
-            f"the cluster in {folder} was made in another place, and its nodes would use these with your rights:{shown}"
+            f"the cluster in {folder} was made in another place, "
+            f"and its nodes would use these with your permissions:{shown}"
             f'\nIf you trust them, set "folder_id": "{folder_id(folder)}" in {state_path(folder)}. Otherwise delete '
             "the cluster with `klamm clean`"
         )

@@ -147,7 +147,7 @@ class Registry:
             try:
                 check_latest_rules(client, subject_of(topic, part))
             except RegistryError as error:
-                # Other registries grant rights by subject, and a program needs none for a part without a schema.
+                # Other registries grant permissions by subject, and a program needs none for a part without a schema.
                 if error.status != 403:
                     raise
         return model.checked_encoder()

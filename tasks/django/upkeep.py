@@ -33,7 +33,7 @@ _WATCH_SECONDS: Final = 10
 class Upkeep:
     """Enqueues recurring tasks, sends tasks that their senders have left behind, and ends lost attempts.
 
-    It sends only to the worker's own queues, because it may have no right to write to others.
+    It sends only to the worker's own queues, because it may have no permission to write to others.
 
     :param running_ids: returns the ids of the tasks that this worker is running
     :raises ImproperlyConfigured: the schedule is not valid

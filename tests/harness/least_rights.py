@@ -26,7 +26,7 @@ def documented_rights(program: str) -> list[Right]:
     """Returns the rights in the row whose first cell, without its markup, is `program`."""
     page = (ROOT / "docs/security/access.md").read_text(encoding="utf-8")
     without_links = re.sub(r"\[`?(.+?)`?\]\(.+?\)", r"\1", page)
-    section = without_links.partition("### Rights for each program")[2].partition("\n#")[0]
+    section = without_links.partition("### Permissions for each program")[2].partition("\n#")[0]
     [cell] = re.findall(rf"^\| {re.escape(program)} \| (.+) \|$", section, re.MULTILINE)
     rights = []
     for clause in cell.split("; "):

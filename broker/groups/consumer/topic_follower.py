@@ -28,7 +28,7 @@ class TopicFollower:
         self._changed = True
         self._names: frozenset[str] | None = None  # the topic names that the expressions were last matched with
         self._hidden: dict[SeesTopic, frozenset[str]] = {}  # those of them that a client may not know of
-        self._askers: dict[str, SeesTopic] = {}  # by expression: whose rights count for it
+        self._askers: dict[str, SeesTopic] = {}  # by expression: whose permissions count for it
         self._are_rights_checked = False  # as the last request has shown
         self._regexes: dict[str, TopicRegex] = {}
         self._seconds_left = 0.0  # for all expressions of one change together
@@ -39,7 +39,7 @@ class TopicFollower:
         self._changed = True
 
     def asked_by(self, pattern: str | None, sees_topic: SeesTopic | None, loaded: str = "") -> None:
-        """Notes the rights of the member that sent an expression.
+        """Notes the permissions of the member that sent an expression.
 
         An expression matches what the last member that sent it may see. Otherwise the assignment would tell which
         topics exist.

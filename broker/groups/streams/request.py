@@ -91,7 +91,7 @@ class StreamsHeartbeatResult:
     tasks: Tasks | None = None
     endpoints_epoch: int = 0
     endpoints: tuple[EndpointPartitions, ...] | None = None
-    # For broker/access, which knows the client's rights:
+    # For broker/access, which knows the client's permissions:
     topic_names: frozenset[str] = frozenset()  # those that `statuses` and `endpoints` may name
     topics_to_create: tuple[InternalTopic, ...] = ()
     configured_interval_ms: int = 0  # the heartbeat interval if they cannot be created

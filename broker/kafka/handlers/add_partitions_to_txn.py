@@ -45,7 +45,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         )
         return schema.AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, results_by_topic_v3_and_below=results)
 
-    # From here on requests come from other nodes, which have asked for the client's rights themselves.
+    # From here on requests come from other nodes, which have asked for the client's permissions themselves.
     if not context.allows(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
         error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         return schema.AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, error_code=error, results_by_transaction=())

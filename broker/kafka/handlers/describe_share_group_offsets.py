@@ -50,7 +50,7 @@ async def _group(group: Any, context: RequestContext) -> Any:
 def _topic(name: str, partitions: list[DescribedPartition], context: RequestContext) -> Any:
     """Describes one topic.
 
-    Only a topic that the group knows is shown with its id: the client may have no right to the others.
+    Only a topic that the group knows is shown with its id: the client may have no permission to the others.
     """
     topic = context.broker.image().topics.get(name) if any(partition.is_known for partition in partitions) else None
     return context.schema.DescribeShareGroupOffsetsResponseTopic(

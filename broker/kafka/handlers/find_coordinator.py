@@ -6,7 +6,7 @@
     6    key type 2, share groups (KIP-932)
 
 Key type 2 asks who stores the state of `group:topic id:partition`. Here that is the coordinator of the group. As in
-Apache Kafka, it needs the right of a broker; members of share groups ask with key type 0.
+Apache Kafka, it needs the permission of a broker; members of share groups ask with key type 0.
 """
 
 from __future__ import annotations

@@ -213,7 +213,9 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
             if unknown is not None:
                 batches.append(unknown)
             elif (malformed := _validate_batch(frame, start, end, version, transaction)) is not None:
-                batches.append(partitions.produce_error(name, transaction, is_tool) or malformed)  # rights come first
+                batches.append(
+                    partitions.produce_error(name, transaction, is_tool) or malformed
+                )  # permissions come first
             else:
                 batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
     outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction, is_tool)
@@ -272,7 +274,7 @@ def _validate_batch(
         refusal = _refused(ErrorCode.INVALID_RECORD, f"the base offset of a produced batch is 0, not {base_offset}")
     else:
         return None
-    return transaction_error(memoryview(frame)[start:end], transaction) or refusal  # rights come first
+    return transaction_error(memoryview(frame)[start:end], transaction) or refusal  # permissions come first
 
 
 def _refused(error: ErrorCode, message: str) -> ProduceOutcome:

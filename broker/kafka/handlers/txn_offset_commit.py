@@ -67,7 +67,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
 def _error_of_unknown_topics(request: Any, context: RequestContext) -> ErrorCode:
     """Returns the error for unknown topic ids.
 
-    The rights for the transaction and the group come first, as for all other topics.
+    The permissions for the transaction and the group come first, as for all other topics.
     """
     return (
         context.rights.transactional_id_error(Operation.WRITE, request.transactional_id)

@@ -47,7 +47,7 @@ async def restore(
     that is empty gets the records and the settings of the backup. Cluster-wide settings would change such topics, so
     only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
 
-    Rights may have been revoked since the backup. So ACLs and passwords come back only into a new cluster without
+    Permissions may have been revoked since the backup. So ACLs and passwords come back only into a new cluster without
     topics and ACLs, or if `with_rights` is set. See `rights.py`.
 
     If `with_schemas` is set, the topic of the schema registry comes back too, before the others.

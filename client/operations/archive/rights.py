@@ -1,7 +1,7 @@
 """Restores ACLs, passwords and quotas, or tells which of them a cluster lacks.
 
-A right that is in the backup but not in the cluster may have been revoked on purpose, so `restore.py` decides whether
-to restore it.
+A permission that is in the backup but not in the cluster may have been revoked on purpose, so `restore.py` decides
+whether to restore it.
 """
 
 from __future__ import annotations

@@ -117,7 +117,7 @@ def _changes(given: argparse.Namespace) -> dict[str, str | None]:
 
 
 def _all_names(connection: Connection, kind: str) -> list[str]:
-    if kind == "topic":  # this needs fewer rights
+    if kind == "topic":  # this needs fewer permissions
         return sorted(str(topic.name) for topic in connection.metadata(every_topic=True).topics)
     request = ListConfigResourcesRequest(resource_types=(i8(_RESOURCES[kind]),))
     response = connection.call(request, ListConfigResourcesResponse)

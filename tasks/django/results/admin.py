@@ -57,7 +57,7 @@ class QueueFilter(admin.SimpleListFilter):
 
 @admin.register(StoredResult)
 class TaskAdmin(admin.ModelAdmin):
-    """Nobody can add, edit or delete a row here, because workers rely on it. The right to change allows the actions."""
+    """Nobody can add, edit or delete a row, because workers rely on it. The change permission allows the actions."""
 
     list_display = ("shown_task", "shown_state", "queue", "enqueued_at", "attempts", "last_error")
     list_filter = (StateFilter, QueueFilter)

@@ -26,6 +26,8 @@ OF_KAFKA: Final = PAGE.with_suffix(".json")
 """The outcomes of Apache Kafka, because not every machine that runs the tests has Java."""
 
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+_LABELS: Final = {NO_RIGHT: "no permission", ALL_RIGHTS: "with the permissions"}
+"""The page's words for the keys of the recorded outcomes."""
 
 REASONS: Final[Mapping[str, str]] = {
     "fetch-as-a-replica": "Klamm's brokers copy records over gRPC instead",
@@ -103,7 +105,8 @@ def _table(kind: str, rows: Sequence[Row], outcomes: Outcomes) -> str:
         yield from (found[state] for state in (NO_LOGIN, WRONG_PASSWORD, NO_RIGHT))
         yield found[ALL_RIGHTS if row.rights else NO_RIGHT]
 
-    return _lines((kind, "rights", NO_LOGIN, WRONG_PASSWORD, NO_RIGHT, ALL_RIGHTS), (list(cells(row)) for row in rows))
+    header = (kind, "permissions", NO_LOGIN, WRONG_PASSWORD, _LABELS[NO_RIGHT], _LABELS[ALL_RIGHTS])
+    return _lines(header, (list(cells(row)) for row in rows))
 
 
 def _several(rows: Sequence[Row], outcomes: Outcomes) -> str:
@@ -113,7 +116,8 @@ def _several(rows: Sequence[Row], outcomes: Outcomes) -> str:
         if len(row.rights) > 1
         for right in row.rights
     )
-    return _lines(("request", "the missing right", "response"), dict.fromkeys(lines))  # some are the same over gRPC
+    header = ("request", "the missing permission", "response")
+    return _lines(header, dict.fromkeys(lines))  # some are the same over gRPC
 
 
 def _telling(rows: Sequence[Row], outcomes: Outcomes) -> str:
@@ -131,5 +135,8 @@ def _telling(rows: Sequence[Row], outcomes: Outcomes) -> str:
 def _differences(found: Sequence[Difference]) -> str:
     return _lines(
         ("request", "client", "Klamm", "Apache Kafka", "reason"),
-        ((_title(row), state, ours, theirs, REASONS[row.name]) for row, state, ours, theirs in found),
+        (
+            (_title(row), _LABELS.get(state, state), ours, theirs, REASONS[row.name])
+            for row, state, ours, theirs in found
+        ),
     )

@@ -711,7 +711,7 @@ def test_buttons_have_the_rights_of_the_visitor(browser: Browser, tmp_path: Path
 def press_every_button(page: Page, *, is_allowed: bool) -> None:
     def confirm(within: Locator | Page, button: str, success: str) -> None:
         within.get_by_role("button", name=button).click()
-        expect(page.locator("#notice")).to_contain_text(success if is_allowed else "you lack a right")
+        expect(page.locator("#notice")).to_contain_text(success if is_allowed else "you lack a permission")
 
     def open_queue(name: str) -> None:
         page.get_by_label("Sections").get_by_role("link", name="Queues").click()

@@ -13,7 +13,7 @@ MUTANTS: Final = (
     Mutant(
         "decisions_outlive_their_rules",
         "A broker remembers its decisions about clients when the ACLs change.",
-        "Rule 29: a client that has lost a right goes on for ever.",
+        "Rule 29: a client that has lost a permission goes on for ever.",
         (29,),
         (rewrite(Authorizer, "generation", ("self._forget()", "pass")),),
     ),
@@ -26,7 +26,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "grpc_writes_not_checked",
-        "The check of rights was forgotten where Klamm's own clients produce.",
+        "The check of permissions was forgotten where Klamm's own clients produce.",
         "Rule 29: a client may do the same over Kafka's protocol and over gRPC.",
         (29,),
         (
@@ -43,7 +43,7 @@ MUTANTS: Final = (
     Mutant(
         "waiting_fetch_not_checked_again",
         "A fetch that has waited for records is answered without another look at the ACLs.",
-        "Rule 29: a client gets records that were written after it has lost the right to read.",
+        "Rule 29: a client gets records that were written after it has lost the permission to read.",
         (29,),
         (rewrite(BrokerService, "_read", ("return partitions.read(", "return partitions._replicas.reader.read(")),),
     ),

@@ -227,7 +227,7 @@ MUTANTS: Final = (
     _mutant(
         "archiving_is_not_stored",
         "A record whose dead letter is under way is stored as archived.",
-        "KAFKA-20672: the next leader does not write the letter.",
+        "KAFKA-20672: the next leader does not write the dead letter.",
         ("S7",),
         rewrite(
             RecordRuns,

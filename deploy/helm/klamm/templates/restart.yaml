@@ -3,7 +3,7 @@
 {{- if and $status.replicas (not $status.readyReplicas) }}
 # If no pod is ready, a rolling upgrade cannot correct the cause: Kubernetes replaces the last pod and waits for it, but
 # that pod needs the others. This empty hook has the name of the nodes' stateful set, so Helm deletes that set with its
-# pods, and the upgrade creates it again. The volumes stay. Unlike a job, this needs no rights and no working image.
+# pods, and the upgrade creates it again. The volumes stay. Unlike a job, this needs no permissions and no working image.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -49,7 +49,7 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
     [
         ([ClientQuota({"client-id": "<b>"}, {"producer_byte_rate": 1e7})], "client id &lt;b&gt;</td>"),
         ([], "Set a quota"),
-        (error_for(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "no"), "the right DescribeConfigs"),
+        (error_for(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "no"), "the permission DescribeConfigs"),
     ],
 )
 def test_quotas_are_shown_to_those_who_may_see_them(

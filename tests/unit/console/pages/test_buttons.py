@@ -127,7 +127,7 @@ def test_creating_a_queue_leaves_an_existing_one_alone_and_reports_a_refusal(adm
     admin.list_share_groups.return_value = [SimpleNamespace(group_id="mails")]
     admin.describe_configs.side_effect = GroupAuthorizationFailedError()
     assert "exists already" in post("/queues", name="mails").json()["text"]
-    assert "you lack a right" in post("/queues", name="bills").json()["text"]
+    assert "you lack a permission" in post("/queues", name="bills").json()["text"]
     admin.ensure_queue.assert_not_awaited()
 
 
