@@ -95,6 +95,7 @@ nav:
           - use/grpc.md
       - Test a program:
           - testing/index.md
+          - testing/applications.md
           - testing/existing-suites.md
           - testing/faults.md
           - testing/time.md
@@ -104,6 +105,7 @@ nav:
           - testing/client-warnings.md
           - testing/explorer.md
           - testing/other-languages.md
+          - testing/troubleshooting.md
       - Run in production:
           - operations/index.md
           - operations/disaster-recovery.md
@@ -124,7 +126,11 @@ nav:
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md
+          - security/login-methods.md
           - security/access.md
+          - security/quotas.md
+          - security/credentials.md
+          - security/audit-log.md
           - security/memory.md
   - Reference:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
@@ -137,6 +143,8 @@ nav:
       - Settings:
           - reference/configuration.md
           - reference/kafka-settings.md
+          - reference/security.md
+          - reference/permissions.md
           - reference/access-by-request.md
       - Compatibility:
           - reference/compatibility.md

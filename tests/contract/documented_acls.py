@@ -1,6 +1,4 @@
-"""Gives a user of a secure cluster the rights that docs/security/access.md lists for it: runs the commands of that
-page.
-"""
+"""Gives a user of a secure cluster the rights that docs/reference/permissions.md lists for it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Kafka Connect with exactly-once sources: a worker copies a file to a topic, and the topic to another file.
 
-It logs in over TLS, and has only the rights that docs/security/access.md lists. tests/README.md says how to run this.
+It logs in over TLS, and has only the rights that docs/reference/permissions.md lists.
+tests/README.md says how to run this.
 `make test-all` does not, because each start of a worker takes ten seconds of processor time.
 """
 

@@ -4,7 +4,7 @@ Three pages list promises, and each has a mark with which a test names the ones 
 
     @pytest.mark.rules("12", "T3")                          docs/internals/rules.md
     @pytest.mark.buffers("kafka_requests")                  docs/security/memory.md
-    @pytest.mark.work_for_users("Writing a dead letter")    docs/security/access.md
+    @pytest.mark.work_for_users("Writing a dead letter")    docs/reference/permissions.md
 
 `pytest --rule 12` runs the tests of a rule, and tests/docs/test_marks.py compares the marks with the pages.
 Write each mark as a decorator with literal strings. Marks are searched for in the source text, because that is much
@@ -23,7 +23,7 @@ from harness.repository import ROOT
 
 RULES_PAGE: Final = "docs/internals/rules.md"
 MEMORY_PAGE: Final = "docs/security/memory.md"
-ACCESS_PAGE: Final = "docs/security/access.md"
+PERMISSIONS_PAGE: Final = "docs/reference/permissions.md"
 
 
 def documented_rules() -> list[str]:
@@ -36,7 +36,7 @@ def documented_buffers() -> list[str]:
 
 
 def documented_work() -> list[str]:
-    return first_column(ACCESS_PAGE, "Work")
+    return first_column(PERMISSIONS_PAGE, "Work")
 
 
 def first_column(page: str, heading: str) -> list[str]:
@@ -61,7 +61,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", f"rules(*numbers): checks these rules of {RULES_PAGE}")
     config.addinivalue_line("markers", f"buffers(*names): checks the limits of these buffers in {MEMORY_PAGE}")
-    config.addinivalue_line("markers", f"work_for_users(*kinds): checks these kinds of work in {ACCESS_PAGE}")
+    config.addinivalue_line("markers", f"work_for_users(*kinds): checks these kinds of work in {PERMISSIONS_PAGE}")
 
     rule = config.getoption("--rule")
     if rule is not None and rule not in documented_rules():

@@ -1,4 +1,4 @@
-"""Creates users with exactly the rights that the access guide gives to a program."""
+"""Creates users with exactly the rights that the reference gives to a program."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ class Right(NamedTuple):
 
 def documented_rights(program: str) -> list[Right]:
     """Returns the rights in the row whose first cell, without its markup, is `program`."""
-    page = (ROOT / "docs/security/access.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/permissions.md").read_text(encoding="utf-8")
     without_links = re.sub(r"\[`?(.+?)`?\]\(.+?\)", r"\1", page)
-    section = without_links.partition("### Permissions for each program")[2].partition("\n#")[0]
+    section = without_links.partition("## Permissions for each program")[2].partition("\n#")[0]
     [cell] = re.findall(rf"^\| {re.escape(program)} \| (.+) \|$", section, re.MULTILINE)
     rights = []
     for clause in cell.split("; "):

@@ -1,4 +1,4 @@
-"""The files that docs/testing/index.md shows are one project, whose tests pass without a warning about a client."""
+"""The files of docs/testing/index.md and applications.md are one project, whose tests pass without a warning."""
 
 from __future__ import annotations
 
