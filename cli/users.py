@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from pathlib import Path
 from typing import Annotated, Final
@@ -29,6 +30,7 @@ from .terminal.output import (
 commands = command_group()
 
 PASSWORD_LENGTH_MAX: Final = 4096
+_STILL_CONNECTED: Final = "Kafka clients that have already logged in stay connected, and keep the user's permissions."
 
 User = Annotated[str, typer.Argument(help="The name of the user, without User: in front.")]
 Mechanism = Annotated[
@@ -88,6 +90,9 @@ def set_password(
     others = [other for other in known if wanted not in (None, other)]
     if others:
         print(f"Its password for {' and '.join(others)} has not changed.")
+    replaces_password = len(others) < len(known)
+    if replaces_password:
+        say(_STILL_CONNECTED)
     own = settings_in_file()
     if own.get("sasl_plain_username") == name and wanted in (None, own.get("sasl_mechanism", "SCRAM-SHA-512")):
         print(f"This command logs in as {name}, too: write the new password into {os.environ[FILE_VARIABLE]}.")
@@ -111,6 +116,10 @@ def delete_user(
         confirm(f"Delete {what}", bootstrap_servers, yes=yes)
         admin.delete_password(name, mechanism.upper() if mechanism else None)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+    say(_STILL_CONNECTED)
+    if mechanism is None or len(mechanisms) == 1:
+        command = f"klamm acls list --principal {shlex.quote(f'User:{name}')}"
+        say(f"Remove its ACLs, if it has any, or a new user of this name will inherit them. To see them: {command}")
 
 
 @commands.command("replace-secret")

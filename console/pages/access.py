@@ -100,7 +100,7 @@ async def _delete_user(request: Request, form: FormData) -> str:
     user = text_of(form, "user")
     mechanism = text_of(form, "mechanism")
     await visit_of(request).admin().delete_password(user, mechanism)
-    return f"{user} can no longer log in by {mechanism}."
+    return f"{user} can no longer log in by {mechanism}. Its ACLs remain, and its Kafka clients stay connected."
 
 
 async def _replace_secret(request: Request, _: FormData) -> str:
