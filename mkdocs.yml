@@ -84,12 +84,17 @@ nav:
           - use/typed-events.md
           - use/schemas.md
           - use/dataframes.md
+          - use/write-dataframes.md
+          - use/iceberg.md
           - use/change-data.md
           - use/console.md
           - use/transactions.md
           - use/queues.md
           - use/delays.md
           - use/django.md
+          - use/django-results.md
+          - use/django-recurring.md
+          - use/django-workers.md
           - use/celery.md
           - use/dramatiq.md
           - use/grpc.md
@@ -100,6 +105,7 @@ nav:
           - testing/faults.md
           - testing/time.md
           - testing/queues.md
+          - testing/django.md
           - testing/schemas.md
           - testing/object-storage.md
           - testing/client-warnings.md
@@ -138,6 +144,10 @@ nav:
           - reference/sdk.md
           - reference/sdk-differences.md
           - reference/tables.md
+          - reference/columns.md
+          - reference/sink.md
+          - reference/django.md
+          - reference/dramatiq.md
           - reference/test-kit.md
           - reference/registry-api.md
       - Settings:

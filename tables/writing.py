@@ -58,7 +58,7 @@ def write(
     prefix: str = "_",
     **arguments: Unpack[ConnectionArguments],
 ) -> int:
-    """Writes one record for each row, and returns their number once all are acknowledged. See docs/use/dataframes.md.
+    """Writes one record for each row, and returns their number once all are acknowledged.
 
     Example:
 

@@ -1,4 +1,4 @@
-"""Django's tasks on Klamm, beside RQ and Celery on Valkey. docs/use/django.md quotes this row."""
+"""Django's tasks on Klamm, beside RQ and Celery on Valkey. docs/reference/django.md quotes this row."""
 
 from __future__ import annotations
 

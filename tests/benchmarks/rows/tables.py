@@ -1,4 +1,4 @@
-"""Topics as DataFrames. docs/use/dataframes.md quotes these rows."""
+"""Topics as DataFrames. docs/reference/tables.md quotes these rows."""
 
 from __future__ import annotations
 

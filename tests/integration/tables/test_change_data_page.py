@@ -25,6 +25,10 @@ def servers() -> Iterator[str]:
 
 
 def test_the_samples_give_the_databases_rows(servers: str, tmp_path: Path) -> None:
+    variables = {"KLAMM_BOOTSTRAP_SERVERS": servers}
+    by_fixtures = {'pip install "/path/to/klamm[iceberg]" polars': "", "klamm up": ""}
+    run_shell(sample("cdc-start", by_fixtures), tmp_path, variables)
+
     schema = envelope_schema(field("id", "int32"), field("item", "string"), decimal_field("price", 10, 2))
     with Producer(bootstrap_servers=servers) as producer:
         for operation, key, item in (("r", 1, "tea"), ("c", 2, "salt"), ("u", 1, "milk"), ("d", 2, None)):
@@ -32,7 +36,6 @@ def test_the_samples_give_the_databases_rows(servers: str, tmp_path: Path) -> No
             event = {"before": None, "after": after, "source": {"lsn": 1}, "op": operation}
             producer.send("shop.public.orders", with_schema(schema, event), key=b"%d" % key)
 
-    variables = {"KLAMM_BOOTSTRAP_SERVERS": servers}
     printed = run_python(sample("cdc-scan"), tmp_path, variables)
     assert "(1, 3)" in printed and "milk" in printed and "12.34" in printed
     run_shell(sample("cdc-sink"), tmp_path, variables)

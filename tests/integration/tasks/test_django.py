@@ -201,7 +201,7 @@ def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: P
     assert "Ran 1 test" in run_shell("python manage.py test mails", tmp_path, variables)
 
     with (tmp_path / "mysite" / "settings.py").open("a", encoding="utf-8") as settings:
-        settings.write('INSTALLED_APPS += ["klamm.tasks.django.results"]\n' + sample("django-schedule"))
+        settings.write(sample("django-results") + sample("django-schedule"))
     with (tmp_path / "mails" / "tasks.py").open("a", encoding="utf-8") as tasks:
         tasks.write(sample("django-prune-task"))
     (tmp_path / "test_mails.py").write_text(sample("django-test-schedule"), encoding="utf-8")
