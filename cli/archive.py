@@ -121,16 +121,19 @@ def restore(
     ] = False,
     without_schemas: WithoutSchemas = False,
     bootstrap_servers: Servers = None,
-    at: Annotated[str | None, _for_bucket("The last round up to this time, such as 2030-01-31T14:00Z.", "TIME")] = None,
+    at: Annotated[
+        str | None, _for_bucket("The last restore point up to this time, such as 2030-01-31T14:00Z.", "TIME")
+    ] = None,
     cluster: Annotated[str | None, _for_bucket("The id of the old cluster, if the bucket has several.", "ID")] = None,
     lists: Annotated[
-        bool, _for_bucket("Only show the clusters and the times of their rounds.", None, "--list")
+        bool, _for_bucket("Only show the clusters and the times of their restore points.", None, "--list")
     ] = False,
     check: Annotated[
-        bool, _for_bucket("Only read the newest round, and exit with 1 unless it is complete.", None, "--check")
+        bool, _for_bucket("Only read the newest restore point, and exit with 1 unless it is complete.", None, "--check")
     ] = False,
     max_age: Annotated[
-        str | None, _for_bucket("With --check, also exit with 1 if the round is older, such as 10m.", "DURATION")
+        str | None,
+        _for_bucket("With --check, also exit with 1 if the restore point is older, such as 10m.", "DURATION"),
     ] = None,
     rehearse: Annotated[
         bool, _for_bucket("Restore a copy that never writes to the bucket. Read-only keys suffice.", None, "--rehearse")
@@ -199,7 +202,7 @@ def restore(
     if sum((lists, check, rehearse, take_over or bool(take_over_for))) > 1:
         fail("choose one of --list, --check, --rehearse and --take-over", code=2)
     if check and (leave_out or join):
-        fail("--check reads a whole round; choose it with --cluster and --at", code=2)
+        fail("--check reads a whole restore point; choose it with --cluster and --at", code=2)
     check_operating_system()
     if config and any(ports):
         fail("the files of --config have the ports of their nodes; the port options are for a local cluster", code=2)

@@ -122,7 +122,7 @@ class Cuts:
             return await self._prepare(request)
         cut = self._cut
         if request.cut_id != cut.cut_id:
-            raise RoundError("another round has begun")
+            raise RoundError("another restore point is being made")
         if step == RoundRequest.HOLD:
             await self._hold(cut, request.hold_ms)
         elif step == RoundRequest.TAKE_STARTS:
@@ -212,7 +212,7 @@ class Cuts:
             elif is_continued:
                 commits |= await _commits_between(partition, before.end_offset, end_offset)
             else:
-                raise RoundError(f"{partition} has lost records since the last round")
+                raise RoundError(f"{partition} has lost records since the last restore point")
         response.commits.extend(TiedPartitions(names=names) for names in sorted(commits))
         return response
 
@@ -282,7 +282,7 @@ async def _commits_between(partition: Partition, offset: int, end_offset: int) -
             if state is not None and state.state is TransactionState.PREPARE_COMMIT:
                 commits.add(_partition_names(state))
     if record_count != end_offset - offset:
-        raise RoundError(f"{partition} no longer shows which transactions have committed since the last round")
+        raise RoundError(f"{partition} no longer shows which transactions have committed since the last restore point")
     return commits
 
 
@@ -406,7 +406,7 @@ def _read_piece(partition: Partition, offset: int, end_offset: int, removed_belo
         raise RoundError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.
     if end_offset < state.cleaned_by <= log.log_end_offset or state.removed_below > max(removed_below, offset):
-        raise RoundError(f"{partition} was compacted during the round")
+        raise RoundError(f"{partition} was compacted during the backup")
     if offset < log.segments.base_offset:
         raise RoundError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
     data = bytes(read_also_hidden(log, offset, end_offset, _READ_BYTES))

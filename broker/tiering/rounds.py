@@ -470,7 +470,7 @@ class Rounds:
             if image.recovery.offset <= name.number < image.end_offset:
                 state = decode(Round, name.key, await self._bucket.get(name.key))
                 return EarlierRound(state, image_of(state))
-        raise RoundError("there is no earlier round to take it from")
+        raise RoundError("there is no earlier restore point to take it from")
 
     async def _ask_leaders(
         self, image: MetadataImage, before: Round, request: RoundRequest, is_wanted: Callable[[str, str], bool]
@@ -566,7 +566,7 @@ def _leaderless(image: MetadataImage) -> Iterator[TiedPartitions]:
 def _changed(image: MetadataImage, newer: MetadataImage) -> list[TiedPartitions]:
     """Returns the partitions whose ends may not have come from their real leaders."""
     names = {name for name, _, _ in _epochs(image) ^ _epochs(newer)}
-    return [obstacle(name, "was created, deleted or given a new leader during the round") for name in sorted(names)]
+    return [obstacle(name, "was created, deleted or given a new leader during the backup") for name in sorted(names)]
 
 
 def _epochs(image: MetadataImage) -> set[tuple[str, object, int]]:

@@ -51,7 +51,7 @@ async def only_cluster(store: Store) -> str:
     names = sorted(round_names(keys), key=lambda name: name.time_ms)
     newest = {owners.get(name.cluster_id, name.cluster_id): name for name in names}
     if not newest:
-        raise RecoveryError("the bucket has no round of any cluster; check its URL, with the prefix")
+        raise RecoveryError("the bucket has no restore point of any cluster; check its URL, with the prefix")
     if len(newest) > 1:
         lines = [
             f"\n  {cluster_id}  up to {shown_time(name.time_ms)}"
@@ -145,7 +145,7 @@ async def take_over(
     if (owner_id := owners.get(old_id, cluster_id)) != cluster_id:
         raise RecoveryError(
             f"the cluster {owner_id} has already taken over {old_id}. To replace that one too, stop it, and restore "
-            f"into empty folders with --cluster={owner_id}. --at then finds the rounds of both"
+            f"into empty folders with --cluster={owner_id}. --at then finds the restore points of both"
         )
 
     # Brokers look for the notice only when their marker is missing, so it costs a running cluster no request.

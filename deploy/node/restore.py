@@ -168,13 +168,15 @@ async def _check(store: Store, options: RestoreOptions) -> None:
         raise RecoveryError(f"these partitions are held back, and would lack their newest records: {names}")
     if options.age_ms_max is not None and began_ms - state.time_ms > options.age_ms_max:
         raise RecoveryError(
-            "that round is older than --max-age. The cluster is idle, down or not being backed up; see `klamm status`"
+            "that restore point is older than --max-age. The cluster is idle, down or not being backed up; "
+            "see `klamm status`"
         )
 
 
 async def _restore(machine: Machine, options: RestoreOptions) -> Restored:
     def skipped(name: RoundName, error: Exception) -> None:
-        print(f"The round of {shown_time(name.time_ms)} is not complete ({error}). Trying the one before.", flush=True)
+        time = shown_time(name.time_ms)
+        print(f"The restore point of {time} is not complete ({error}). Trying the one before.", flush=True)
 
     if options.join is not None:
         return await machine.join(options.join)
@@ -199,7 +201,7 @@ async def _take_over(store: Store, cluster_id: str, options: RestoreOptions) -> 
     silence_ms = 0 if options.old_is_down else _SILENCE_MS
     unowned_ids = await take_over(store, cluster_id, silence_ms, _say_waiting, options.old_cluster_id)
     print("The new cluster has taken over. If the old one runs again, it refuses writes.")
-    print("Its rounds stay for remote.log.backup.retention.ms, so you can still restore again with another --at.")
+    print("Its restore points stay for remote.log.backup.retention.ms, so you can restore again with another --at.")
     for unowned_id in unowned_ids:
         print(f"If the earlier cluster {unowned_id} is gone for good too, run:")
         print(f"  klamm restore {options.url} --take-over-for={cluster_id} --cluster={unowned_id}")
@@ -219,7 +221,7 @@ def _describe_dependence(restored: Restored, options: RestoreOptions) -> None:
 
 
 def _say_waiting(wait_ms: int) -> None:
-    print(f"Waiting {wait_ms / 1000:.0f} s to see whether the old cluster still makes rounds.", flush=True)
+    print(f"Waiting {wait_ms / 1000:.0f} s to see whether the old cluster still makes restore points.", flush=True)
 
 
 def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
@@ -278,7 +280,7 @@ def _describe_held_back(state: Round, image: MetadataImage) -> None:
     # The next round may have followed within the same second.
     whole_time = datetime.fromtimestamp(state.whole_time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     print("If a program wrote its results there without a transaction, they are lost, but its input may count as done.")
-    print("Either reset its group's offsets, or go back to the last round in which nothing was held back.")
+    print("Either reset its group's offsets, or go back to the last restore point in which nothing was held back.")
     print(f"For that, restore again with --at={whole_time} into empty folders.")
 
 

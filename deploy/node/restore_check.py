@@ -29,7 +29,7 @@ async def check_restore(store: Store, cluster_id: str, at_ms: int | None = None)
     for _ in range(_ATTEMPTS):  # a running cluster may replace the round while it is being read
         names = [name for name in await list_rounds(store, cluster_id) if at_ms is None or name.time_ms <= at_ms]
         if not names:
-            raise RecoveryError(f"the bucket has no such round of the cluster {cluster_id}; see --list")
+            raise RecoveryError(f"the bucket has no such restore point of the cluster {cluster_id}; see --list")
         name = names[-1]
         if name in failures:
             break
@@ -37,7 +37,7 @@ async def check_restore(store: Store, cluster_id: str, at_ms: int | None = None)
             return await _read_round(store, name)
         except UnreadableObjectError as error:
             failures[name] = str(error)
-    raise RecoveryError(f"the round of {shown_time(name.time_ms)} is not complete: {failures[name]}")
+    raise RecoveryError(f"the restore point of {shown_time(name.time_ms)} is not complete: {failures[name]}")
 
 
 async def _read_round(store: Store, name: RoundName) -> Round:

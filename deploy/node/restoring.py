@@ -105,7 +105,7 @@ class Machine:
             names = await list_rounds(self.store, cluster_id)
             usable = [name for name in names if name not in tried and (at_ms is None or name.time_ms <= at_ms)]
             if not usable:
-                wanted = "complete round" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
+                wanted = "complete restore point" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
                 way_out = "--leave-out restores all but a damaged topic" if tried else "see --list"
                 raise RecoveryError(f"the bucket has no {wanted} of the cluster {cluster_id}; {way_out}")
             tried.add(name := usable[-1])
@@ -156,7 +156,9 @@ class Machine:
             ):
                 state.records.append(config_record(CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME, name, value))
         if unknown := sorted(set(left_out) - image.topics.keys()):
-            raise RecoveryError(f"the round of {shown_time(state.time_ms)} has no topic {unknown[0]!r} to leave out")
+            raise RecoveryError(
+                f"the restore point of {shown_time(state.time_ms)} has no topic {unknown[0]!r} to leave out"
+            )
         for entry in state.partitions:
             entry.is_left_out |= image.topic_names[TopicId(bytes=entry.topic_id)] in left_out
             entry.first_round *= not entry.is_left_out

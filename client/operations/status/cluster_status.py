@@ -223,12 +223,12 @@ def cluster_status(
 
 
 def bucket_line(bucket: BucketInfo) -> str:
-    """Says where the bucket is, how much it holds, and how old its newest restorable state is."""
+    """Says where the bucket is, how much it holds, and how old its newest restore point is."""
     age_ms = bucket.restorable_age_ms
     state = (
-        "the age of its newest restorable state is unknown"
+        "the age of its newest restore point is unknown"
         if age_ms is None
-        else f"its newest restorable state is {time_span(age_ms)} old"
+        else f"its newest restore point is {time_span(age_ms)} old"
     )
     return f"{bucket.url} holds {size_text(bucket.size_bytes)} of partitions; {state}"
 

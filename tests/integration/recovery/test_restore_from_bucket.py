@@ -93,7 +93,7 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
 
         first, *others = dict.fromkeys(spec.config_path for spec in cluster.layout.nodes)
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
-        assert "no complete round" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
+        assert "no complete restore point" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
         try:
             _follow(sample("bucket-restore", {URL: url, "restored": folder}))
             assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]

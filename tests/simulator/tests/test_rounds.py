@@ -538,7 +538,7 @@ def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_misse
     [
         ("__transaction_state", "depend on __transaction_state-0"),
         ("_schemas", "depend on _schemas-0"),
-        ("t", "no earlier round"),
+        ("t", "no earlier restore point"),
         ("t", "damaged"),
         ("t", "which transactions have committed"),
     ],
@@ -558,7 +558,7 @@ def test_the_status_says_why_no_round_is_possible(
         await it.back_up()
         obstructed.add(topic)
         names = round_names(it.bucket.objects)
-        if reason == "no earlier round":
+        if reason == "no earlier restore point":
             rounds_of(it.world).last = None
             for round_name in names:
                 del it.bucket.objects[round_name.key]
