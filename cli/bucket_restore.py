@@ -57,6 +57,11 @@ def _restore(options: RestoreOptions, folder: Path, wanted: UpOptions) -> None:
             raise typer.Exit(exit_code)
     if layout.is_secure:
         _print_logins(folder)
+    elif not options.allows_open:
+        say(
+            "Once this cluster runs, every account on this computer can read its records. To prevent that, restore "
+            "into another --folder with --secure."
+        )
 
 
 def _print_logins(folder: Path) -> None:

@@ -166,6 +166,8 @@ async def _check(store: Store, options: RestoreOptions) -> None:
     if state.held_back:
         names = ", ".join(name for tied in state.held_back for name in tied.names)
         raise RecoveryError(f"these partitions are held back, and would lack their newest records: {names}")
+    if options.age_ms_max is None and options.at_ms is None:
+        print("Its age was not checked. Add --max-age, or a backup that stopped weeks ago passes too.")
     if options.age_ms_max is not None and began_ms - state.time_ms > options.age_ms_max:
         raise RecoveryError(
             "that restore point is older than --max-age. The cluster is idle, down or not being backed up; "
@@ -217,6 +219,8 @@ def _describe_dependence(restored: Restored, options: RestoreOptions) -> None:
         return
     if topics:
         print(f"The old cluster's objects have the history of these topics, and stay while it is needed: {topics}")
+        print("Do not delete them by hand.")
+    print(f"If you discard the new cluster without a take-over, delete the objects under {restored.plan.cluster_id}/.")
     print(f"If the old cluster is gone for good, add --take-over-for={restored.plan.cluster_id}.")
 
 

@@ -95,7 +95,10 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
         assert "no complete restore point" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
         try:
-            _follow(sample("bucket-restore", {URL: url, "restored": folder}))
+            output = _follow(sample("bucket-restore", {URL: url, "restored": folder}))
+            assert "with --secure" in output
+            (copy_id,) = re.findall(r"--take-over-for=([\w-]+)", output)
+            assert f"under {copy_id}/" in output
             assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]
         finally:
             _klamm("down", "--folder", folder)
@@ -135,7 +138,8 @@ def test_a_check_and_a_rehearsal_leave_the_bucket_as_it_was(tmp_path: Path) -> N
         cluster.stop()
     before = files()
 
-    _follow(sample("bucket-check", {URL: url}))
+    assert "--max-age" not in _follow(sample("bucket-check", {URL: url}))
+    assert "--max-age" in _klamm("restore", url, "--check")
     assert "--max-age" in _klamm("restore", url, "--check", "--max-age=1ms", code=1)
     try:
         assert "orders" in _follow(sample("bucket-rehearse", {"rehearsal": folder, URL: url}))

@@ -291,7 +291,9 @@ def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topi
     assert sum(int(line.split()[-1]) for line in metric(klamm, "klamm_scheduled_records")) == 2
     listing, page, topics = asyncio.run(console_pages(klamm, "/queues", "/queues/mailers", "/topics"))
     assert '>2</td><td class="number">0</td></tr>' in listing and "2 scheduled" in page and "mails.ladder" not in topics
-    assert "still arrive" in command(klamm, "klamm queues delete mailers")
+    deleted = command(klamm, "klamm queues delete mailers")
+    assert "still arrive" in deleted
+    assert "klamm queues setup" in deleted
     assert "2 scheduled" in command(klamm, "klamm topics delete mails")
     klamm.wait_until(lambda: "mails" not in command(klamm, "klamm topics list"))
 
