@@ -111,17 +111,23 @@ nav:
           - testing/client-warnings.md
           - testing/explorer.md
           - testing/other-languages.md
+          - operations/testcontainers.md
           - testing/troubleshooting.md
       - Run in production:
           - operations/index.md
+          - operations/maintenance.md
           - operations/disaster-recovery.md
           - operations/backups.md
           - operations/object-storage.md
+          - operations/bucket-backups.md
+          - operations/restore.md
+          - operations/go-back-in-time.md
           - operations/standby.md
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/containers.md
           - operations/kubernetes.md
+          - operations/kubernetes-maintenance.md
           - operations/monitoring.md
           - operations/registry.md
           - operations/queues.md
@@ -155,6 +161,10 @@ nav:
           - reference/kafka-settings.md
           - reference/security.md
           - reference/permissions.md
+          - reference/registry-settings.md
+          - reference/bucket.md
+          - reference/image.md
+          - reference/chart.md
           - reference/access-by-request.md
       - Compatibility:
           - reference/compatibility.md

@@ -124,7 +124,7 @@ class BrokerConfig:
         "The addresses the broker listens on: GRPC://host:port for Klamm clients (required), KAFKA://host:port for "
         "Kafka clients, and NODES://host:port for other brokers. Without NODES, other brokers use GRPC. There may be "
         "several listeners for Kafka clients, with other names: see `listener.security.protocol.map`. "
-        "GRPC_EXTERNAL is [a second listener for Klamm clients](../operations/containers.md#the-sdk-from-outside).",
+        "GRPC_EXTERNAL is [a second listener for Klamm clients](image.md#the-sdk-from-outside).",
     )
     advertised_listeners: Mapping[str, Address] | None = setting(
         "advertised.listeners",

@@ -80,7 +80,8 @@ class QuorumRecord:
         return (
             "This cluster has run before, but the volumes of its controllers are empty. Bring the volumes back, or "
             'restore a backup with `python -m klamm.deploy.image restore`: see "All volumes are lost" in '
-            f"docs/operations/kubernetes.md. To start afresh with no data, run: {self._delete_command()}"
+            "docs/operations/kubernetes-maintenance.md. "
+            f"To start afresh with no data, run: {self._delete_command()}"
         )
 
     def _record(self) -> str:

@@ -1,4 +1,4 @@
-"""The work of `klamm restore URL` (docs/operations/object-storage.md)."""
+"""The work of `klamm restore URL` (docs/operations/restore.md)."""
 
 from __future__ import annotations
 

@@ -43,6 +43,11 @@ def test_the_workers_have_the_ids_ports_and_folders_of_the_table() -> None:
         assert re.search(row, PAGES["scaling"])
 
 
+def test_the_settings_for_a_bucket_are_valid() -> None:
+    settings = sample("workers") + sample("bucket-settings") + "controller.quorum.bootstrap.servers=10.0.1.1:9292"
+    assert BrokerConfig.from_properties(parse_properties(settings)).bucket.url == "s3://my-bucket/klamm"
+
+
 @pytest.mark.job("operations")
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="Prometheus is not installed")
 def test_prometheus_accepts_its_settings_and_the_alerts(tmp_path: Path) -> None:

@@ -145,7 +145,7 @@ TWO_DISKS: Final = 0.2
 SLOW_LINKS: Final = 0.06
 """The share of the runs without damage in which all links between nodes are slow."""
 SLOW_LINK_SETTINGS: Final[Mapping[int, Mapping[str, str]]] = {400: {}, 1_200: {"broker.session.timeout.ms": "10000"}}
-"""Round trips in ms, each with all that the controllers need for it (docs/operations/index.md)."""
+"""Round trips in ms, each with all that the controllers need for it (docs/operations/troubleshooting.md)."""
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 

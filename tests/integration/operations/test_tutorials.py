@@ -131,6 +131,7 @@ def test_learn_replication(reader: Reader) -> None:
 
 def test_the_first_commands_of_the_page_on_object_storage(reader: Reader) -> None:
     reader.run(sample("bucket-start", {"klamm up": reader.up}))
+    reader.run(sample("bucket-tier"))
     reader.run("klamm down")  # it backs up what the last seconds have brought
     reader.run(sample("bucket-first-restore"))
     try:

@@ -95,7 +95,7 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
         assert "no complete restore point" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
         try:
-            output = _follow(sample("bucket-restore", {URL: url, "restored": folder}))
+            output = _follow(sample("bucket-restore", {URL: url, "restored": folder, "2030": "2100"}))
             assert "with --secure" in output
             (copy_id,) = re.findall(r"--take-over-for=([\w-]+)", output)
             assert f"under {copy_id}/" in output
@@ -113,9 +113,9 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         (new_id,) = re.findall(r"--join=(\S+)", _follow(sample("bucket-restore-first", names)))
         for config in others:
             _follow(sample("bucket-restore-others", {URL: url, "node.properties": config, "NEW_ID": new_id}))
-        _klamm("restore", url, f"--take-over-for={new_id}")
         cluster.start()
         cluster.wait_until(lambda: cluster.describe().healthy)
+        _follow(sample("bucket-take-over", {URL: url, "node.properties": first, "NEW_ID": new_id}))
         with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
             job = worker.poll(WAIT_MS)
             assert job is not None and job.record.value == b"waits"

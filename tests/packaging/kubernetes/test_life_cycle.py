@@ -1,4 +1,4 @@
-"""One release of the chart, from install to reinstall, with the commands of docs/operations/kubernetes.md.
+"""One release of the chart, from install to reinstall, with the commands of the pages on Kubernetes.
 
 A client writes all the time. After each step, it reads every acknowledged record again.
 """
