@@ -184,13 +184,17 @@ class KlammBackend(BaseTaskBackend):
             error_classes.append(found)
         return tuple(error_classes)
 
-    def check(self, **kwargs: Any) -> Iterator[checks.Error]:
-        """Yields the mistakes in `OPTIONS`, for Django's system checks."""
+    def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:
+        """Yields the mistakes in the settings, for Django's system checks."""
         if self._database is not None and self._database not in list(connections):
             message = f"the database of TASKS[{self.alias!r}] is {self._database!r}, which is not in DATABASES"
             yield checks.Error(message, hint="Name one of its aliases, or None.", id="klamm.E001")
         if self.results is not None and not connections[self.results.database()].settings_dict["AUTOCOMMIT"]:
             yield checks.Error(f"the database of {RESULTS_APP} must have AUTOCOMMIT", id="klamm.E001")
+        if self.results is not None and _is_sqlite_with_deferred_locks(self.results.database()):
+            message = 'a transaction can fail with "database is locked" while a worker stores a result in SQLite'
+            hint = f'Add "transaction_mode": "IMMEDIATE" to the OPTIONS of DATABASES[{self.results.database()!r}].'
+            yield checks.Warning(message, hint=hint, id="klamm.W001")
         try:
             self.schedule()
             self.final_errors()
@@ -250,6 +254,13 @@ class KlammBackend(BaseTaskBackend):
             last_attempted_at=None,
             finished_at=None,
         )
+
+
+def _is_sqlite_with_deferred_locks(alias: str) -> bool:
+    """Returns True if a transaction that has read fails at its first write, instead of waiting for another writer."""
+    database = connections[alias]
+    mode = database.settings_dict["OPTIONS"].get("transaction_mode") or "DEFERRED"
+    return bool(database.vendor == "sqlite" and mode.upper() == "DEFERRED")
 
 
 def _new_id() -> str:

@@ -72,7 +72,10 @@ class ChildStarter:
     def _reason_not_to_fork(self, site_threads: set[str]) -> str | None:
         """The template asks again: only it sees which threads restart after a fork, and those may connect later."""
         if is_grpc_running():
-            return "the site has started gRPC, which does not survive a fork"
+            return (
+                "the site has started gRPC, which does not survive a fork. Create its clients on first use, "
+                "enqueue nothing at import time, and give OpenTelemetry its HTTP exporter"
+            )
         if self._trusts_site:
             return None
         advice = "Create it on first use, or pass --start-method=fork if tasks do not use it"

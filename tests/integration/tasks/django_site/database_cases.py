@@ -445,6 +445,13 @@ def test_two_backends_cannot_share_a_queue(settings, second, is_refused):
     assert [error.id for error in run_checks() if error.is_serious()] == (["klamm.E004"] if is_refused else [])
 
 
+@pytest.mark.parametrize(("mode", "can_fail"), [(None, True), ("deferred", True), ("IMMEDIATE", False)])
+def test_the_check_warns_if_a_worker_can_make_transactions_of_sqlite_fail(mode, can_fail):
+    with mock.patch.dict(connection.settings_dict["OPTIONS"], transaction_mode=mode):
+        found = [message.id for message in default_task_backend.check()]
+    assert found == (["klamm.W001"] if can_fail and connection.vendor == "sqlite" else [])
+
+
 def test_a_schedule_needs_the_results(settings, monkeypatch):
     settings.TASKS = {"default": BACKEND | {"OPTIONS": {"schedule": {"checks.tasks.hand_on": "* * * * *"}}}}
     call_command("check")
