@@ -246,7 +246,9 @@ class Runner:
         outcome = _after_error(error)
         is_final = attempt.is_last or outcome.action is Action.REJECT
         fate = "becomes a dead letter" if is_final else "will be tried again"
-        logger.error("task_not_run queue=%s attempt=%d: it %s. %s", attempt.queue, attempt.number, fate, outcome.reason)
+        # Version 2 of Sentry makes events of logged errors too, and recognizes a duplicate by its exception.
+        text = "task_not_run queue=%s attempt=%d: it %s. %s"
+        logger.error(text, attempt.queue, attempt.number, fate, outcome.reason, exc_info=error)
         if message is not None and (results := self._backend.results) is not None:
             store = partial(results.fail_without_run, attempt, message, error, is_final=is_final)
             try:

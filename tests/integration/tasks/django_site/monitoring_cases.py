@@ -80,13 +80,17 @@ def test_sentry_gets_each_failed_attempt_and_nothing_of_an_earlier_task(queue, h
         assert not event.get("user") and "signed in" not in str(event["breadcrumbs"])
 
 
-def test_sentry_hears_of_jobs_that_cannot_run(klamm, queue, monkeypatch):
+def test_sentry_hears_of_jobs_that_cannot_run(klamm, queue, monkeypatch, caplog):
     say.enqueue("hello")
     monkeypatch.delattr("checks.tasks.say")
     klamm.topic("default").seed([b"not JSON"])
     run_due_tasks()
     types = sorted(event["exception"]["values"][-1]["type"] for event in read("events"))
     assert types == ["LookupError"] * 3 + ["Reject"]
+
+    # Version 2 of Sentry would send a second event for an error that is logged without its exception.
+    logged = [record for record in caplog.records if record.name == "klamm.tasks.django.runner"]
+    assert [bool(record.exc_info) for record in logged] == [True] * 4
 
 
 def test_an_error_that_cannot_be_reported_is_still_stored(queue):

@@ -44,7 +44,7 @@ def harmless_sockets():
     socket.setdefaulttimeout(0.001)
 
     def check_modes():
-        assert all(os.get_blocking(each.fileno()) for each in (*pair, statsd))
+        assert all(os.get_blocking(end.fileno()) for end in (*pair, statsd))
 
     return check_modes
 
