@@ -139,9 +139,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener) -> None:
         def on_assign(_: object, partitions: list[Any]) -> None:
             self._must_assign = True
-            self._accept_assignment = partial(
-                accept, [TopicPartition(each.topic, each.partition) for each in partitions]
-            )
+            names = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
+            self._accept_assignment = partial(accept, names)
 
         def accept(partitions: list[TopicPartition]) -> None:
             self.assign(self._whole_topics(partitions) if self._is_exclusive else partitions)

@@ -28,7 +28,7 @@ from pyiceberg.exceptions import CommitFailedException
 from ...client import ConsumerRebalanceListener, TopicPartition
 from ...client.operations.reading import partitions_of
 from ...proto.copies import COPY_OF, RESTORE_PREFIX, earlier_topic_ids
-from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
+from ...proto.errors import InconsistentGroupProtocolError, KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
 from ...proto.refusals import REFUSED_RESOURCE
 from ...proto.restores import RESTORES
 from ...schemas.registry_client import RegistryError
@@ -201,6 +201,11 @@ class Sink(ConsumerRebalanceListener):
             self._is_running = True
             try:
                 self._copy(ends)
+            except InconsistentGroupProtocolError as error:
+                raise SinkError(
+                    f"the group {group} has a member with another client library; "
+                    f"give --kafka-config (kafka=) to all sinks of {self._progress.table}, or to none"
+                ) from error
             finally:
                 self._is_running = False
 

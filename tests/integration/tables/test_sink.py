@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir, suppress
+from functools import partial
 from json import dumps
 from pathlib import Path
 from typing import Any
@@ -269,6 +270,27 @@ def test_one_sink_owns_an_upsert_and_another_takes_over(topic: Topic, through: s
                 stop.set()
     assert sinks[standby].result().records == 3
     assert topic.read("_key", "n") == [(b"0", 2), (b"1", 2), (b"2", 2)]
+
+
+@pytest.mark.parametrize("owner_uses_kafka", [False, True])
+def test_a_sink_with_another_client_than_the_owner_says_what_to_do(topic: Topic, owner_uses_kafka: bool) -> None:
+    topic.create("compact")
+    topic.sink()
+    topic.send({"n": 1}, key=b"1")
+    stop = threading.Event()
+    with_sdk = partial(topic.sink, until_end=False, every_s=0.2, stop=stop)
+    with_kafka = partial(with_sdk, kafka=topic.kafka)
+    with ThreadPoolExecutor() as threads:
+        try:
+            owner = threads.submit(with_kafka if owner_uses_kafka else with_sdk)
+            wait_for(lambda: topic.group_offsets() == [1, 0])
+            other = threads.submit(with_sdk if owner_uses_kafka else with_kafka)
+            wait_for(other.done)
+        finally:
+            stop.set()
+    assert owner.result().records == 1
+    with pytest.raises(SinkError, match="--kafka"):
+        other.result()
 
 
 def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) -> None:
