@@ -20,8 +20,8 @@ from ..formats.json_values import dump, parse
 from ..versions import Column
 from ..writers import Writer
 
-_STRING: Final = r'"(?:[^"\\]|\\.)*"'
-_SCALAR_MEMBER: Final = rf'":\s*(?:{_STRING}|[-+.\w]+)'
+_TEXT_MEMBER: Final = r'":\s*"(?:[^"\\]|\\.)*"'
+_NUMBER_MEMBER: Final = r'":\s*[-\d][-+.\w]*'
 
 
 def key_fields(contents: Contents, raw: pa.RecordBatch) -> list[str]:
@@ -57,11 +57,22 @@ def _describe(field: Column) -> str:
 
 
 def _fields_in_json(keys: pa.BinaryArray) -> list[str]:
-    """Describes the keys that are JSON objects. They are compared as bytes, so the order of their fields counts."""
+    """Describes the keys that are JSON objects.
+
+    They are compared as bytes, so the order of their fields counts, and 1 is not "1".
+    """
     objects = keys.filter(pc.starts_with(keys, b"{"))
-    without_values = pc.replace_substring_regex(objects, _SCALAR_MEMBER, '":0')  # so that few have to be parsed
+    without_texts = pc.replace_substring_regex(objects, _TEXT_MEMBER, '":""')  # so that few have to be parsed
+    without_values = pc.replace_substring_regex(without_texts, _NUMBER_MEMBER, '":0')
     descriptions = []
     for key in without_values.unique().to_pylist():
         with suppress(InvalidRecordError):
-            descriptions.append(", ".join(dump(name)[1:-1] for name in parse(key)))
+            members = parse(key)
+            if None not in members.values():  # a null does not show its type, and no primary key has one
+                descriptions.append(", ".join(_describe_member(name, value) for name, value in members.items()))
     return descriptions
+
+
+def _describe_member(name: str, value: object) -> str:
+    escaped_name = dump(name)[1:-1]
+    return f"{escaped_name} as text" if isinstance(value, str) else escaped_name

@@ -33,6 +33,7 @@ _DELETE_MARK: Final = "__deleted"
 for MongoDB, and otherwise a text."""
 _NO_ROW: Final = "the change has no row in its field after; to keep envelopes, pass unwrap=False or --no-unwrap"
 _EXTRA_NOT_CHOSEN: Final = f"a chosen value goes into {EXTRA.name}; add that to the columns"
+_EXTRA_IS_TAKEN: Final = f"a value has no column, and the database's table uses the name {EXTRA.name}; send schemas"
 _PLACEHOLDER_IN_EXTRA: Final = (
     f"a large value in {EXTRA.name} was not sent again; send schemas, or use ALTER TABLE ... REPLICA IDENTITY FULL"
 )
@@ -100,7 +101,8 @@ class ChangeReader:
         """Says that only these fields are needed. The others may then be null."""
         self._selected = names
         if not self.has_envelopes:
-            self.decoder.value.select(names)
+            has_mark = _DELETE_MARK in map(source_of, self.fields)  # without it, a delete would look like an update
+            self.decoder.value.select([*names, _DELETE_MARK] if has_mark else names)
 
     def read(self, raw: pa.RecordBatch) -> Changes:
         """Returns the changes that these records make."""
@@ -195,6 +197,8 @@ class ChangeReader:
             return pc.if_else(extras.is_valid(), _EXTRA_NOT_CHOSEN, None)
         if self.has_envelopes and not self.unwraps:  # events keep their placeholders
             return pa.nulls(len(extras), pa.string())
+        if self.unwraps and not is_json_text(self.schema.field(EXTRA.name)):
+            return pc.if_else(extras.is_valid(), _EXTRA_IS_TAKEN, None)
         return pc.if_else(has_placeholder_in_json(extras), _PLACEHOLDER_IN_EXTRA, None)
 
     def _with_errors(self, rows: pa.RecordBatch, raw: pa.RecordBatch, problems: pa.Array) -> pa.RecordBatch:

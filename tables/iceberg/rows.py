@@ -212,6 +212,8 @@ class RowMaker:
 
         :raises SinkError: the keys of envelopes have got other fields
         """
+        if _keys_lack_schema(reader, table):  # these records are rejected, so they must not stop the sink
+            return {}
         if stored := table.properties.get(_KEY_FIELDS):
             key_fields = list(dict.fromkeys([stored, *key_fields]))
         if len(key_fields) > 1:
@@ -270,10 +272,16 @@ def _first_values(raw: pa.RecordBatch) -> pa.RecordBatch:
     return raw.take(pc.indices_nonzero(raw["_value"].is_valid())[:_PROBE_RECORDS])
 
 
+def _keys_lack_schema(reader: ChangeReader, table: SinkTable) -> bool:
+    """Returns True if the table's keys have a schema, and those of the reader's records have none."""
+    table_has_schema = any(column.type != pa.binary() for column in _key_columns(table))
+    return table_has_schema and not reader.decoder.key.type.num_fields
+
+
 def _other_forms(raw: pa.RecordBatch, decoded: pa.Table, reader: ChangeReader, table: SinkTable) -> pa.Array:
     """Returns a problem for each record whose form is not that of an upsert's earlier ones, and otherwise null."""
     problems = pa.nulls(len(raw), pa.string())
-    if any(column.type != pa.binary() for column in _key_columns(table)) and not reader.decoder.key.type.num_fields:
+    if _keys_lack_schema(reader, table):
         problems = pc.if_else(raw["_key"].is_valid(), "the key has no schema, and the table's keys have one", None)
     if not reader.has_envelopes and are_envelopes(reader.decoder, raw):
         problem = (
@@ -319,9 +327,9 @@ def _known_columns(table: SinkTable, raw: pa.RecordBatch, *, is_unwrapped: bool)
     columns = []
     for column in _value_columns(table):
         source = source_of(column)
-        columns.append(
-            with_source(column, source.removesuffix(FIELD_SUFFIX) if _is_like_own(source, table) else source)
-        )
+        if _is_like_own(source, table):
+            source = source.removesuffix(FIELD_SUFFIX)
+        columns.append(with_source(column, source))
     value = pa.struct(columns)
     if is_unwrapped and columns:
         value = pa.struct({"before": value, "after": value})

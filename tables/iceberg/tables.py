@@ -56,7 +56,12 @@ class SinkTables:
         return is_committed
 
     def _warn_of_bad_records(self, rows: Rows) -> None:
-        table_name, records = (self._name + _ERRORS, rows.rejected) if len(rows.rejected) else (self._name, rows.rows)
+        if len(rows.rejected):
+            table_name = self._name + _ERRORS
+            records = rows.rejected
+        else:
+            table_name = self._name
+            records = rows.rows
         columns = [self.main.own_name(name) for name in ("partition", "offset", "error")]
         (first,) = records.select(columns).drop_null()[:1].to_pylist()
         logger.warning(

@@ -42,11 +42,8 @@ def duckdb_with_iceberg() -> Any:
 
 def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = None) -> list[tuple[Any, ...]]:
     """Returns the rows of a table's folder or metadata file by partition and offset, if DuckDB and polars agree."""
-    order = (
-        "_topic_partition",
-        "_offset",
-        "_timestamp",
-    )  # after a restore, a new row can have the offset of a lost one
+    # After a restore, a new row can have the offset of a lost one.
+    order = ("_topic_partition", "_offset", "_timestamp")
     with duckdb_with_iceberg().cursor() as connection:
         if s3:
             connection.execute(

@@ -60,12 +60,14 @@ def new_topic(cluster: LocalCluster, records: list[Record]) -> str:
 
 @pytest.fixture(params=["scan", "one commit", "several commits"])
 def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalCluster) -> Copy:
-    def latest(*parts: list[Record]) -> dict[str, list[Any]]:
+    def latest(*parts: list[Record], columns: list[str] | None = None) -> dict[str, list[Any]]:
         records = [record for part in parts for record in part]
         if request.param == "scan":
-            rows = scan(new_topic(plain_cluster, records), latest=True, **link_to(plain_cluster)).reader().read_all()
+            topic = new_topic(plain_cluster, records)
+            with_offset = None if columns is None else [*columns, "_offset"]
+            rows = scan(topic, latest=True, columns=with_offset, **link_to(plain_cluster)).reader().read_all()
         else:
-            lake = SinkLake(tmp_path, upsert=True)
+            lake = SinkLake(tmp_path, upsert=True, columns=columns)
             for part in [records] if request.param == "one commit" else parts:
                 lake.commit(*part)
             assert not lake.bad_count
@@ -83,8 +85,9 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path, plain_cluster: LocalClu
         (event("c", [ID], 1), event("u", [TENANT], 1)),
         (event("c", [DAY], 0), event("u", [INSTANT], 0)),
         (plain_event("c", {"id": 'a":1'}, {"n": 1}), plain_event("u", {"code": 'a":1'}, {"n": 2})),
+        (plain_event("c", {"id": 1}, {"id": 1}), plain_event("d", {"id": "1"}, None)),
     ],
-    ids=["wider", "narrower", "renamed", "another form", "without schemas"],
+    ids=["wider", "narrower", "renamed", "another form", "without schemas", "text without schemas"],
 )
 def test_another_primary_key_stops_the_copy(copy: Copy, old: Record, new: Record) -> None:
     with pytest.raises((SinkError, InvalidRecordError), match="new topic"):
@@ -94,6 +97,21 @@ def test_another_primary_key_stops_the_copy(copy: Copy, old: Record, new: Record
 def test_a_null_in_a_key_and_another_order_are_no_new_primary_key(copy: Copy) -> None:
     first = [event("c", [ID, TENANT], 1, tenant, key_length=2) for tenant in (None, 7)]
     assert copy(first, [event("d", [TENANT, ID], 7, 1, key_length=2)])["tenant"] == [None]
+
+
+@pytest.mark.parametrize("tenant", [7, "seven"])
+def test_a_null_in_a_key_without_schemas_is_no_new_primary_key(copy: Copy, tenant: int | str) -> None:
+    with_null = plain_event("c", {"id": 1, "tenant": None}, {"n": 1})
+    complete = plain_event("c", {"id": 1, "tenant": tenant}, {"n": 2})
+    assert copy([with_null], [complete], [with_null])["n"] == [2, 1]
+
+
+def test_the_key_of_a_rejected_record_does_not_stop_the_sink(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(event("c", [ID], 1))
+    lake.commit(plain_event("c", {"code": 2}, {"id": 2}))
+    assert lake.read("id") == [(1,)]
+    assert lake.bad_count == 1
 
 
 def test_other_records_may_mix_their_keys_with_a_warning(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
@@ -172,9 +190,18 @@ def test_a_flattened_document_of_mongodb_is_deleted(copy: Copy) -> None:
     assert copy(documents, [Record({"__deleted": True}, {"id": "a"})])["_id"] == ["b"]
 
 
+@pytest.mark.parametrize("mark", [True, "true"])
+def test_a_flattened_delete_counts_although_its_mark_is_not_chosen(copy: Copy, mark: bool | str) -> None:
+    inserts = [Record({"n": 1}, b"1"), Record({"n": 2}, b"2")]
+    rows = copy(inserts, [Record({"n": 1, "__deleted": mark}, b"1")], columns=["n"])
+    assert rows["n"] == [2]
+    assert "__deleted" not in rows
+
+
 def test_the_envelopes_of_mongodb_are_kept(copy: Copy) -> None:
     delete = plain_event("d", b"1", None)
-    first, second = (plain_event("c", key, "{}") for key in (b"1", b"2"))
+    first = plain_event("c", b"1", "{}")
+    second = plain_event("c", b"2", "{}")
     rows = copy([delete], [first], [delete], [second])
     assert (rows["_key"], rows["after"]) == ([b"2"], ["{}"])
 
@@ -182,6 +209,13 @@ def test_the_envelopes_of_mongodb_are_kept(copy: Copy) -> None:
 def test_a_column_of_the_database_may_be_called_offset(copy: Copy) -> None:
     rows = copy([event("c", [ID, field("_offset", "int32")], 1, 7)])
     assert (rows["_offset"], rows["_offset_field"]) == ([0], [7])
+
+
+def test_no_value_is_dropped_because_the_database_has_a_column_called_extra(tmp_path: Path) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(plain_event("c", b"1", {"_extra": 1}), plain_event("c", b"2", {"_extra": 2, "mixed": [1, "a"]}))
+    assert lake.read("_extra") == [(1,)]
+    assert lake.read("_key", name="t_errors") == [(b"2",)]
 
 
 def test_fields_beyond_the_limit_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:

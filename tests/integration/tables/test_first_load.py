@@ -97,6 +97,20 @@ def test_a_new_column_ends_the_commit_of_the_held_rows(servers: str, tmp_path: P
     assert read_twice(tmp_path / "t", "n", "more") == [(number, 1 if number >= 45 else None) for number in range(100)]
 
 
+def test_held_integers_stay_in_a_column_that_becomes_one_of_doubles(servers: str, tmp_path: Path) -> None:
+    prices = [*range(45), 0.5, *range(20)]
+    padding = b" " * SCHEMA_BYTES
+    load(servers, tmp_path, [b'{"price": %r%s}' % (price, padding) for price in prices])
+    assert read_twice(tmp_path / "t", "price") == [(price,) for price in prices]
+
+
+def test_the_lost_times_of_held_rows_are_counted(servers: str, tmp_path: Path) -> None:
+    schema = struct(field("spent", "int64", name_="io.debezium.time.MicroTime")) | {"doc": "x" * SCHEMA_BYTES}
+    progress = load(servers, tmp_path, [with_schema(schema, {"spent": -1})] * 55)
+    assert progress.commits == 2
+    assert progress.lost_values == 55
+
+
 @pytest.mark.parametrize("failure", [OSError, CommitFailedException])
 @pytest.mark.parametrize("has_landed", [False, True])
 def test_held_rows_arrive_once_if_their_commit_fails(
@@ -154,6 +168,6 @@ def test_a_truncate_is_found_among_the_deletes_of_other_keys(tmp_path: Path) -> 
 def test_an_unusual_key_is_found_in_a_file_with_several_row_groups(tmp_path: Path, key: bytes) -> None:
     lake = SinkLake(tmp_path, upsert=True)
     lake.open().main.iceberg.transaction().set_properties({"write.parquet.row-group-limit": 2}).commit_transaction()
-    lake.commit(*(Record({"n": 1}, each) for each in (b"k", b"l", b"m", key)))
+    lake.commit(*(Record({"n": 1}, stored) for stored in (b"k", b"l", b"m", key)))
     lake.commit(Record(None, key))
     assert lake.read("_key") == [(b"k",), (b"l",), (b"m",)]
