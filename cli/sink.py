@@ -95,6 +95,7 @@ def sink(
     handler = logging.StreamHandler()
     stop = threading.Event()
     handler.setFormatter(logging.Formatter("%(asctime)s %(message)s", "%Y-%m-%d %H:%M:%S"))
+    context.call_on_close(partial(logger.setLevel, logger.level))
     logger.setLevel(logging.INFO)
     logger.addHandler(handler)
     context.call_on_close(lambda: logger.removeHandler(handler))

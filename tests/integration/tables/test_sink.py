@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 import os
 import signal
 import subprocess
@@ -101,6 +102,7 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
         done = run_klamm(*command, is_known=True)
         assert done.returncode == 0, done.stderr
         assert ("bad" in done.stdout) == (b"no JSON" in values)
+    assert logging.getLogger("klamm.tables").level == logging.NOTSET
     rows = topic.table().scan().to_arrow().sort_by("_offset").to_pydict()
     assert (rows["n"], rows["item"]) == ([1, None, 2, None], [None, None, "tea", None])
     assert (rows["_value"], rows["_tombstone"]) == ([None, b"no JSON", None, None], [False, False, False, True])
