@@ -1,5 +1,6 @@
 """Takes jobs from queues, has their tasks run, and gives the jobs their outcomes."""
 
+import math
 import os
 import socket
 from collections.abc import Callable, Collection
@@ -14,7 +15,9 @@ from ...client import Job
 from . import traces
 from .backend import KlammBackend
 from .commits import run_committed_in_test
+from .errors import WorkerLost
 from .message import MALFORMED, Message
+from .pools import release_pooled_connections
 from .runner import Action, Attempt, Outcome, Runner
 from .upkeep import Upkeep
 
@@ -72,6 +75,9 @@ class Worker:
         if backend.results is not None:
             self.upkeep = Upkeep(backend, backend.results, sorted(names), self._running_ids)
         self._id = f"{socket.gethostname()}:{os.getpid()}"
+        # The queue may allow more, because a site with few permissions cannot change its settings.
+        queue_options = backend.options.get("queue_options") or {}
+        self._attempts_max = float(queue_options.get("attempts") or math.inf)
         self._running: set[Job] = set()
         self._admin = stack.enter_context(backend.connection.admin())
         if is_test and not self._admin.describe_cluster().is_test_cluster:  # the test's mocks would swallow real tasks
@@ -93,18 +99,29 @@ class Worker:
                 attempt = Attempt(
                     queue=queue,
                     number=job.delivery_count,
-                    is_last=job.is_last_attempt,
+                    is_last=job.is_last_attempt or job.delivery_count >= self._attempts_max,
                     worker_id=self._id,
                     began_at=timezone.now().isoformat(),
                     trace_context=traces.current_context(),
                     value=job.value or b"",
                 )
-                outcome = run(attempt)
+                outcome = run(attempt) if attempt.number <= self._attempts_max else self._end_without_run(attempt)
+                has_failed = outcome.action is Action.RELEASE and outcome.delay_s is None
+                if has_failed and attempt.is_last and not job.is_last_attempt:
+                    outcome = outcome._replace(action=Action.REJECT)
                 _settle(job, outcome)
                 return outcome.result
             return None
         finally:
             self._running.discard(job)
+
+    def _end_without_run(self, attempt: Attempt) -> Outcome:
+        """Ends a task that has come back after its last attempt, usually because its worker has died."""
+        last_attempt = attempt._replace(number=attempt.number - 1)
+        try:
+            return self.runner.record_failure(last_attempt, WorkerLost("it has come back, but has no attempt left"))
+        finally:
+            release_pooled_connections()
 
     def _running_ids(self) -> set[str]:
         result_ids = set()

@@ -164,6 +164,29 @@ def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluste
     assert states(site) == ["say SUCCESSFUL"]
 
 
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_attempts_hold_for_a_worker_that_may_not_change_its_queue(
+    secure_node: LocalCluster, site: Site, database: None
+) -> None:
+    user = User(secure_node, site.folder, documented_rights("A worker with Django's results"))
+    with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
+        admin.ensure_queue("default", partitions=1, backoff_ms=0)
+    with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:
+        settings.write('TASKS["default"]["OPTIONS"] = {"queue_options": {"attempts": 1}}\n')
+    site.run("python manage.py migrate")
+    program = """
+from checks.tasks import add, say
+say.enqueue('its first worker may have run it')
+with say.get_backend().connection.consumer('default') as consumer:
+    next(consumer).release()
+add.enqueue(1, 2, failures=1)
+"""
+    run_shell(f'{site.python} -m django shell -c "{program}"', site.folder, user.environment)
+    command = [site.python, "-m", "django", "klamm_worker", "default", "--burst"]
+    subprocess.run(command, cwd=site.folder, env=os.environ | user.environment, check=True)
+    assert states(site) == ["add FAILED", "say FAILED"]
+
+
 @pytest.mark.job("main-paths")
 def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
     queue = klamm.queue("default")
