@@ -22,6 +22,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NoReturn
 
+from .inheritance import flush_files, reopen_read_only_files, reseed_numpy
 from .library_names import forget_finalizers_at_exit, run_exit_handlers
 from .stop_signals import handling_stop_signals
 
@@ -49,6 +50,7 @@ class Template:
         for end in (self._socket, templates_end):
             end.settimeout(None)  # the site may have set a default
 
+        flush_files()
         gc.freeze()  # a collection writes to every object, so each process would soon have its own copy of the site
         _flush_output()
         with templates_end:
@@ -143,10 +145,13 @@ def _serve_requests(
 
     def run_child(descriptors: Sequence[int]) -> None:
         worker.close()
+        reopen_read_only_files()
+        reseed_numpy()
         try:
             serve(descriptors)
         finally:
             run_exit_handlers()  # Sentry, OpenTelemetry and producers send what they have buffered
+            flush_files()
 
     def fork(descriptors: Sequence[int]) -> int:
         _flush_output()

@@ -16,6 +16,7 @@ _UV: Final = Path(sys.executable).with_name("uv")
 _NEWER: Final = ("3.12", "3.13", "3.14", "3.15")
 _TOOLS: Final = (
     "gunicorn",
+    "numpy",
     "opentelemetry-exporter-otlp",
     "psycopg[binary,pool]",
     "pytest-django",

@@ -435,9 +435,22 @@ def run_in_three_children(klamm: Kit, site: Site, resource: str, options: str = 
 
 
 @needs_fork
-@pytest.mark.parametrize("resource", ["temporary_folder", "harmless_sockets", "closed_producer"])
+@pytest.mark.parametrize("resource", ["temporary_folder", "harmless_sockets", "closed_producer", "file_for_reading"])
 def test_children_share_the_loaded_site(klamm: Kit, site: Site, checks: None, resource: str) -> None:
     assert run_in_three_children(klamm, site, resource).count("site loaded") == 1
+
+
+@needs_fork
+def test_each_write_to_an_open_file_arrives_once(klamm: Kit, site: Site, checks: None) -> None:
+    run_in_three_children(klamm, site, "files_for_writing")
+    lines = (site.folder / "audit.log").read_text(encoding="utf-8").splitlines()
+    assert sorted(lines) == ["inherited"] * 3 + ["loaded"] + ["own"] * 3
+
+
+@needs_fork
+def test_children_draw_different_random_numbers(klamm: Kit, site: Site, checks: None) -> None:
+    output = run_in_three_children(klamm, site, "random_numbers")
+    assert len(set(re.findall(r"drew (\S+)", output))) == 3
 
 
 @needs_fork

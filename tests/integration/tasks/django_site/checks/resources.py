@@ -33,6 +33,34 @@ def temporary_folder():
     return lambda: os.listdir(folder.name)
 
 
+def file_for_reading():
+    descriptor = os.open(__file__, os.O_RDONLY)
+    os.read(descriptor, 3)
+
+    def read_on():
+        assert os.read(descriptor, 4).decode() == __doc__[:4]
+
+    return read_on
+
+
+def files_for_writing():
+    files = {"inherited": open("audit.log", "a", encoding="utf-8")}  # noqa: SIM115 - it must stay open
+    print("loaded", file=files["inherited"])
+
+    def write():
+        files["own"] = open("audit.log", "a", encoding="utf-8")  # noqa: SIM115 - it must stay open
+        for name, file in files.items():
+            print(name, file=file)
+
+    return write
+
+
+def random_numbers():
+    from numpy.random import random
+
+    return lambda: note(f"drew {random()}")
+
+
 def setting_of_main():
     return lambda: settings.SET_BY_MAIN
 
