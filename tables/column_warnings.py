@@ -21,8 +21,8 @@ _SPLIT: Final = (
     "If a database has changed the type, a new snapshot into a new topic gives one column again."
 )
 _ALTERED: Final = (
-    "The column %r of %s was added, dropped or renamed. Rows that have not changed since may differ from the database "
-    "in that column. If they do, take a new snapshot."
+    "The column %r of %s %s. Rows that have not changed since may differ from the database in that column. "
+    "If they do, take a new snapshot."
 )
 _LOST_TIMES: Final = (
     "Some values of %r in %s have become null, because they are negative or more than 24 hours, which no time of day "
@@ -65,10 +65,10 @@ class ColumnWarnings:
             if isinstance(members, dict) and members:  # a schema can have a field of this name too
                 logger.warning(_IN_EXTRA, self._topic, next(iter(members))[:100], advice)
 
-    def warn_of_altered(self, names: Iterable[str]) -> None:
-        """Warns of the columns that a database's table has had for only a part of the time."""
+    def warn_of_altered(self, names: Iterable[str], change: str) -> None:
+        """Warns of columns that a database has altered. `change` says how, as in "was added"."""
         for name in sorted(names):
-            self.warn(_ALTERED, name, self._topic)
+            self.warn(_ALTERED, name, self._topic, change)
 
     def warn_of_lost_times(self, names: Iterable[str]) -> None:
         """Warns of the columns in which times have become null."""

@@ -110,14 +110,17 @@ class Contents:
         """Returns the writers of these records."""
         return [writer for _, writer, group in self._groups(raw) if isinstance(writer, Writer) and len(group.rows)]
 
-    def field_names_in(self, name: str) -> list[set[str]]:
-        """Returns the names of the fields within a struct, for each schema that has it. Plain JSON has no schema."""
+    def types_in(self, raw: pa.RecordBatch) -> list[tuple[pa.StructType, pa.Array]]:
+        """Returns the type of each schema of these decoded records, with its row numbers. Plain JSON has no schema."""
+        groups: list[tuple[Writer, pa.Array]]
+        if len(self.writers) == 1:  # the usual case needs no second look at the bytes
+            groups = [(writer, pc.indices_nonzero(raw[f"_{self._part}"].is_valid())) for writer in self.writers]
+        else:
+            groups = [(writer, group.rows) for _, writer, group in self._groups(raw) if isinstance(writer, Writer)]
         return [
-            {field.name for field in column.children if writer in field.sources}
-            for column in self.union.children
-            if column.name == name and column.children
-            for writer in column.sources
-            if writer != _INFERRED
+            (self._type_of(writer), rows)
+            for writer, rows in groups
+            if len(rows) and writer in self.writers and writer != _INFERRED
         ]
 
     # --- learning the columns ----------------------------------------------------------------------------------------

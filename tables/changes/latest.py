@@ -12,6 +12,7 @@ from ...schemas.schema import InvalidRecordError
 from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
 from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_overwritten
+from .history import history_of, warn_of_changes
 from .key_fields import changed_key_problem
 from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
@@ -33,7 +34,6 @@ class Latest:
         self._key_fields: list[str] = []
         self._old_keys: dict[bytes, set[bytes]] = defaultdict(set)
         facts = self._last_facts(read_all)
-        self._warnings.warn_of_altered(reader.altered_columns())
         last = facts.take(surviving(facts))
         offset_lists = last.group_by("partition").aggregate([("offset", "list")])
         self._offsets = {number.as_py(): offsets.values for number, offsets in zip(*offset_lists.columns, strict=True)}
@@ -46,9 +46,11 @@ class Latest:
         kept = FACTS.append(pa.field("has_placeholder", pa.bool_())).empty_table()
         rows_max = 0
         overwritten_rows = []
+        layouts = []
         for raw in read_all():
             rows, facts, _ = self._reader.read(raw)
             self._check_keys(raw, rows)
+            layouts += self._reader.layouts(raw, facts)
             has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():
                 self._old_keys[move["key"]].add(move["old_key"])
@@ -60,6 +62,7 @@ class Latest:
                 rows_max = 2 * len(kept)
         overwritten_rows.append(overwritten(kept))
         warn_of_overwritten(pa.concat_tables(overwritten_rows), kept, self._reader.decoder.topic)
+        warn_of_changes(history_of(layouts), self._warnings)
         return kept
 
     def _check_keys(self, raw: pa.RecordBatch, rows: pa.Table) -> None:

@@ -21,6 +21,7 @@ from ..formats.times_of_day import LostTimes
 from ..framing import last_header
 from ..sources import source_of, with_free_names
 from .facts import new_facts
+from .history import Layout, fraction_digits
 from .key_fields import key_fields
 from .keys import id_in_header, key_ids
 from .placeholders import has_placeholder_in_json, placeholders_in
@@ -160,16 +161,20 @@ class ChangeReader:
         keys = raw.drop_columns("_value")  # filtering the values would copy them
         return key_fields(self.decoder.key, keys.filter(pc.and_(has_value, raw["_key"].is_valid())))
 
-    def database_columns(self) -> list[set[str]]:
-        """Returns the names of a database's columns in each schema of unwrapped envelopes."""
-        return self.decoder.value.field_names_in("after") if self.unwraps else []
-
-    def altered_columns(self, *earlier: set[str]) -> set[str]:
-        """Returns the selected columns that only some of `database_columns`, and of its earlier results, have."""
-        versions = [*earlier, *self.database_columns()]
-        if not versions:
-            return set()
-        return {name for name in set.union(*versions) - set.intersection(*versions) if self._is_selected(name)}
+    def layouts(self, raw: pa.RecordBatch, facts: pa.Table) -> list[Layout]:
+        """Returns the selected columns of a database in the first and last unwrapped envelope of each schema."""
+        if not self.unwraps:
+            return []
+        layouts = []
+        for envelope, row_numbers in self.decoder.value.types_in(raw):
+            after = _column_for(envelope, "after", pa.types.is_struct)
+            if after is None:
+                continue
+            columns = {field.name: fraction_digits(field.type) for field in after.type if self._is_selected(field.name)}
+            positions = facts.select(["time_ms", "offset"]).take(row_numbers).sort_by("time_ms")
+            ends = positions.take([0, len(positions) - 1]).to_pylist()
+            layouts += [Layout(end["time_ms"], end["offset"], columns) for end in ends]
+        return layouts
 
     def placeholders_in(self, rows: pa.Table) -> dict[str, pa.Array]:
         """Returns which values are placeholders, for each column that has any."""

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.registry_client import RegistryClient
+from ..changes.history import Layout, history_of, warn_of_changes
 from ..changes.key_fields import changed_key_problem
 from ..changes.reader import NO_KEY, ChangeReader, Changes, are_envelopes, has_text_rows, is_event
 from ..column_warnings import ColumnWarnings
@@ -36,7 +37,7 @@ _HAS_ENVELOPES: Final = "klamm.envelopes"
 _HAS_TEXT: Final = "klamm.text"
 _HAS_TEXT_ROWS: Final = "klamm.text-rows"
 _KEY_FIELDS: Final = "klamm.key-fields"
-_DATABASE_COLUMNS: Final = "klamm.database-columns"
+_DATABASE_LAYOUT: Final = "klamm.database-layout"
 _INFERRED_FIELDS: Final = "klamm.inferred-fields"
 _OWN: Final = os.urandom(16).hex()
 """The decoder's prefix. No field begins with it, so `_with_table_names` can tell the fields from the own columns."""
@@ -171,7 +172,7 @@ class RowMaker:
         if isinstance(table, UpsertTable):
             decoded, facts, lost_times = changes or reader.read(raw)
             properties |= self._check_keys(reader.key_fields(raw, decoded), reader, table)
-            properties |= self._check_envelopes(reader, table)
+            properties |= self._check_envelopes(reader.layouts(raw, facts), reader, table)
         else:
             batch, _, lost_in_fields = reader.decoder.decode(raw, "keep")
             decoded = pa.table(batch)
@@ -225,15 +226,15 @@ class RowMaker:
                 self._warnings.warn("Going on although %s", problem)
         return {_KEY_FIELDS: key_fields[0]} if key_fields else {}
 
-    def _check_envelopes(self, reader: ChangeReader, table: SinkTable) -> dict[str, str]:
+    def _check_envelopes(self, layouts: list[Layout], reader: ChangeReader, table: SinkTable) -> dict[str, str]:
         """Warns if the database's columns have changed, and returns the properties for the envelopes' rows."""
         if reader.has_envelopes and self._options.unwrap and not reader.unwraps:
             return {_HAS_TEXT_ROWS: "true"}
-        stored = table.properties.get(_DATABASE_COLUMNS)
-        earlier = [set(json.loads(stored))] if stored else []
-        self._warnings.warn_of_altered(reader.altered_columns(*earlier))
-        versions = reader.database_columns()
-        return {_DATABASE_COLUMNS: json.dumps(sorted(versions[-1]))} if versions else {}
+        stored = table.properties.get(_DATABASE_LAYOUT)
+        earlier = [Layout(*json.loads(stored))] if stored else []
+        history = history_of([*earlier, *layouts])
+        warn_of_changes(history, self._warnings)
+        return {_DATABASE_LAYOUT: json.dumps(history[-1])} if history else {}
 
     def _wanted_columns(self, rows: pa.Table, raw: pa.RecordBatch, reader: ChangeReader, table: SinkTable) -> pa.Table:
         unwanted = []

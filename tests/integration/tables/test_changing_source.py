@@ -9,7 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
-from harness.change_events import PLACEHOLDER, envelope_schema, field, struct, with_schema
+from harness.change_events import PLACEHOLDER, decimal_field, envelope_schema, field, struct, with_schema
 from harness.raw_records import Record, raw_batch
 from harness.sink_lake import SinkLake
 from klamm.client import Admin, NewTopic, Producer
@@ -144,6 +144,30 @@ def test_a_second_column_is_reported(copy: Copy, caplog: pytest.LogCaptureFixtur
 def test_a_second_column_within_a_list_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
     copy([Record({"items": [{"code": 1}]}, b"1")], [Record({"items": [{"code": "a"}]}, b"2")])
     assert "items.code_string" in caplog.text
+
+
+@pytest.mark.parametrize(("scales", "is_reported"), [((4, 2), True), ((2, 4), False), ((4, 2, 4), True)])
+def test_a_type_that_rounds_the_old_rows_is_reported(
+    copy: Copy, scales: tuple[int, ...], is_reported: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    prices = [decimal_field("price", 8 + scale, scale) for scale in scales]
+    copy(*([event("c", [ID, price], key, "AQ==")] for key, price in enumerate(prices)))
+    assert ("'price'" in caplog.text) == is_reported
+
+
+def test_a_partition_that_lags_does_not_look_like_a_narrower_type(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    lake = SinkLake(tmp_path, upsert=True, partition_count=2)
+    lake.commit(event("c", [ID, decimal_field("price", 12, 4)], 1, "AQ==", time_ms=9))
+    lake.commit(event("c", [ID, decimal_field("price", 10, 2)], 2, "AQ==", time_ms=1, partition=1))
+    assert "'price'" not in caplog.text
+
+
+def test_a_column_that_was_dropped_and_added_again_is_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    copy([event("c", [ID, TENANT, SPENT], 1, 7, 0)], [event("c", [ID, SPENT, TENANT], 2, 0, 8)])
+    (warning,) = caplog.messages
+    assert "'tenant'" in warning
 
 
 def test_a_renamed_column_and_its_lost_large_value_are_reported(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
