@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
 import webbrowser
 from collections.abc import Sequence
 from dataclasses import replace
@@ -18,7 +19,7 @@ from ..deploy.machine.standing_cluster import exists
 from ..schemas.registry_client import RegistrySettings
 from .chosen_registry import RegistryUrl, registry_settings
 from .folder import FOLDER
-from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers
+from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers, say
 
 _LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _ANYWHERE: Final = ("0.0.0.0", "::")
@@ -137,6 +138,12 @@ def _serve(
         address = f"http://{f'[{shown}]' if ':' in shown else shown}:{port}/"
         query = "" if login else f"?token={visitors.token}"
         print(f"The console is at {address}{query}\nCtrl-C ends it.", flush=True)
+        if host not in _LOOPBACK and not proxies:
+            say(
+                "klamm: the console does not encrypt its traffic. If other machines can reach it, put a TLS proxy in "
+                "front of it, and name that with --proxy",
+                sys.stderr,
+            )
         if open_browser:
             webbrowser.open(address if login else f"{address}?token={visitors.ticket()}")
         config = uvicorn.Config(

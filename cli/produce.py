@@ -32,7 +32,17 @@ from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part
 from .arguments import Topic
 from .chosen_registry import RegistryUrl, known_registry, required_registry
-from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject, ValueMessage, ValueSchema, ValueSubject
+from .record_schemas import (
+    Choice,
+    Encoding,
+    IgnoredEdits,
+    KeyMessage,
+    KeySchema,
+    KeySubject,
+    ValueMessage,
+    ValueSchema,
+    ValueSubject,
+)
 from .terminal.output import (
     BootstrapServers,
     client_errors,
@@ -283,8 +293,10 @@ def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -
     """
     if (key is not None) + (key_separator is not None) + json_lines > 1:
         raise typer.BadParameter("--key, --key-separator and --json cannot be used together")
+    if json_lines:
+        return partial(parse_json_line, on_ignored=IgnoredEdits().report)
     if key_separator is None:
-        return parse_json_line if json_lines else partial(NewRecord, None if key is None else key.encode())
+        return partial(NewRecord, None if key is None else key.encode())
     if not key_separator:
         raise typer.BadParameter("the separator cannot be empty", param_hint="--key-separator")
     return partial(_split, _unescaped(key_separator))

@@ -81,6 +81,8 @@ def create(
             settings[REGISTRY_KEY] = ",".join(parse_urls(registry))
     created = create_profile(name, servers, settings)
     say(f"Created profile {name} in {created.path}. Try it: klamm status --profile {name}")
+    if user is not None:
+        say("Only you can read that file, but the password in it is not encrypted.")
     is_readable = settings["security_protocol"] == "SASL_PLAINTEXT" and settings.get("sasl_mechanism") == "PLAIN"
     if is_readable and not all(is_private(f"//{address}") for address in addresses):
         say("klamm: with PLAIN and without --tls, anyone on the network can read your password", sys.stderr)

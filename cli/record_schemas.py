@@ -64,6 +64,18 @@ class Choice(NamedTuple):
     message: str | None
 
 
+class IgnoredEdits:
+    """Tells the user, once for keys and once for values, that an edit of the decoded JSON has no effect."""
+
+    def __init__(self) -> None:
+        self._reported: set[str] = set()
+
+    def report(self, part: str) -> None:
+        if part not in self._reported:
+            self._reported.add(part)
+            say(f"Copying the bytes of {part}s. If you have edited {part}_decoded, use --{part}-schema.", sys.stderr)
+
+
 class Encoding:
     """Encodes the lines for one topic. The registry is asked when a line first needs a schema.
 
@@ -84,6 +96,7 @@ class Encoding:
         self._choices = choices
         self._encoders: dict[Part, Encoder | None] = {}
         self._parse_text = parse_text
+        self._ignored_edits = IgnoredEdits()
         self._ahead: deque[bytes] = deque()  # the lines that have arrived after the current one
         self._encoded: dict[Part, dict[bytes, Encoded]] = {"key": {}, "value": {}}
 
@@ -130,7 +143,8 @@ class Encoding:
             encoded.append(header_name(part))
             return encode(part, json.dumps(value).encode())
 
-        record = parse_json_line(line, encode_json, always=[part for part in _PARTS if self._choices[part].schema])
+        with_schema = [part for part in _PARTS if self._choices[part].schema]
+        record = parse_json_line(line, encode_json, always=with_schema, on_ignored=self._ignored_edits.report)
         # A header with the old GUID would take precedence over the new id.
         return record._replace(headers=tuple(header for header in record.headers if header[0] not in encoded))
 

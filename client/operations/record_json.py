@@ -56,12 +56,19 @@ def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> 
     return text.encode(errors="backslashreplace") + b"\n"
 
 
-def parse_json_line(line: bytes, encode: Encode | None = None, always: Collection[str] = ()) -> NewRecord:
+def parse_json_line(
+    line: bytes,
+    encode: Encode | None = None,
+    always: Collection[str] = (),
+    *,
+    on_ignored: Callable[[str], None] | None = None,
+) -> NewRecord:
     """Reads what `json_line` returns. Only the value is required, so that a forgotten one makes no tombstone.
 
     A string or Base64 is taken as the bytes. `encode` gets any other JSON, and for the parts in `always` also strings,
     or the decoded form if the line has it.
 
+    :param on_ignored: gets "key" or "value" if the line has its decoded form, but the bytes are taken instead
     :raises ValueError: says what is wrong with the line
     """
     document = _document(line)
@@ -71,8 +78,8 @@ def parse_json_line(line: bytes, encode: Encode | None = None, always: Collectio
     if not document.keys() & {"value", "value_base64", "value_decoded"}:
         raise ValueError('the field "value" is missing; for a tombstone, write "value": null')
     return NewRecord(
-        key=_content(document, "key", encode, "key" in always),
-        value=_content(document, "value", encode, "value" in always),
+        key=_content(document, "key", encode, "key" in always, on_ignored),
+        value=_content(document, "value", encode, "value" in always, on_ignored),
         headers=_headers(document.get("headers")),
         timestamp_ms=_number(document, "timestamp", range(-1, 2**63)),  # -1 is Kafka's "no timestamp"
         partition=_number(document, "partition", range(2**31)),
@@ -109,7 +116,9 @@ def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-def _content(document: dict[str, Any], name: str, encode: Encode | None, always: bool) -> bytes | None:
+def _content(
+    document: dict[str, Any], name: str, encode: Encode | None, always: bool, on_ignored: Callable[[str], None] | None
+) -> bytes | None:
     binary = f"{name}_base64"
     decoded = f"{name}_decoded"
     if binary in document and name in document:
@@ -122,6 +131,8 @@ def _content(document: dict[str, Any], name: str, encode: Encode | None, always:
         raise ValueError(f'it has "{binary}" without "{decoded}", so there is no JSON to encode')
     if encode is not None and document.get(name) is not None and (always or not isinstance(document[name], str)):
         return encode(name, document[name])
+    if decoded in document and on_ignored is not None:
+        on_ignored(name)
     return _from_base64(document[binary], binary) if binary in document else _from_text(document.get(name), name)
 
 

@@ -199,6 +199,19 @@ def test_bad_records_are_shown_named_and_copied_exactly(shell: Shell) -> None:
     assert decoded == [TEA | {"note": ""}, None, TEA | {"note": ""}]
 
 
+def test_produce_says_once_that_it_ignores_an_edit_of_the_decoded_value(shell: Shell) -> None:
+    shell("topics create edited --partitions 1")
+    shell("produce edited --value-schema order.avsc", json.dumps(TEA))
+    [record] = shell.lines("consume edited -o :end --json")
+    record["value_decoded"]["count"] = 7
+    two_lines = f"{json.dumps(record)}\n" * 2
+
+    assert shell("produce edited --json", two_lines).count("value_decoded") == 1
+    assert shell("produce edited --json --raw", two_lines).count("value_decoded") == 1
+    assert "value_decoded" not in shell("produce edited --json --value-schema latest", two_lines)
+    assert [order["count"] for order in shell.lines("consume edited -o :end")] == [2, 2, 2, 2, 2, 7, 7]
+
+
 def test_keys_have_their_own_schema(shell: Shell) -> None:
     Path("name.avsc").write_text('"string"')
     shell("produce keyed -k : --key-schema name.avsc", "ann:text")

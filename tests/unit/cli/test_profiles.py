@@ -213,6 +213,12 @@ def test_a_password_that_would_cross_the_network_unencrypted_gets_a_warning(opti
     assert (code, "can read your password" in said) == (0, warns)
 
 
+@pytest.mark.parametrize(("login", "warns"), [("--user ann", True), ("", False)])
+def test_the_user_learns_that_a_stored_password_is_not_encrypted(login: str, warns: bool) -> None:
+    code, said = klamm(f"profile create other --bootstrap-servers {PRODUCTION} {login}", "secret\n")
+    assert (code, "not encrypted" in said) == (0, warns)
+
+
 @pytest.mark.usefixtures("local")
 def test_the_folder_variable_hides_the_usual_folder_from_all_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a suite under `klamm run` would delete the topics of the project's own cluster."""
