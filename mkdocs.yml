@@ -168,6 +168,7 @@ nav:
           - reference/access-by-request.md
       - Compatibility:
           - reference/compatibility.md
+          - reference/known-problems.md
           - reference/schema-compatibility.md
           - reference/clients-under-faults.md
           - reference/debezium.md

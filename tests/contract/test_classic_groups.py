@@ -169,7 +169,7 @@ def test_a_group_outlives_its_coordinator(cluster: LocalCluster) -> None:
         coordinator = topic.described().coordinator.id
         cluster.kill(coordinator)
         # An admin client that knew the old coordinator may never ask for the new one: see
-        # docs/reference/compatibility.md.
+        # docs/reference/known-problems.md.
         wait_for(lambda: coordinator not in _coordinators(cluster))
         wait_until_known_everywhere(cluster)
         topic.admin = AdminClient({"bootstrap.servers": topic.servers})

@@ -1,4 +1,4 @@
-"""The kit reproduces the bugs A, B, C and E of docs/reference/clients-under-faults.md, which the libraries have with
+"""The kit reproduces the bugs A, B, C and E of docs/reference/known-problems.md, which the libraries have with
 Kafka too.
 
 Most tests also show the remedy that the page gives. With another version of a library than the page names, a test that
@@ -23,7 +23,7 @@ import pytest
 from harness.waiting import WAIT_S
 from klamm.testing import Kit
 
-PAGE = Path(__file__).parents[2] / "docs" / "reference" / "clients-under-faults.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "known-problems.md"
 ORDERS = aiokafka.TopicPartition("orders", 0)
 
 T = TypeVar("T")

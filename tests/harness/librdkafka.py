@@ -1,4 +1,4 @@
-"""Settings that keep known bugs of librdkafka out of the tests. See docs/reference/compatibility.md."""
+"""Settings that keep known bugs of librdkafka out of the tests. See docs/reference/known-problems.md."""
 
 from __future__ import annotations
 

@@ -154,7 +154,7 @@ def _repeat(call: Callable[..., None], *arguments: object) -> None:
 
 def _restart_program(call: str) -> None:
     """Some calls of librdkafka never return after a group's coordinator was killed, whatever their time-out (its issues
-    5456 and 5511). The next producer ends the transaction that was left, as docs/reference/compatibility.md says.
+    5456 and 5511). The next producer ends the transaction that was left, as docs/reference/known-problems.md says.
     """
     print(f"{call} does not return: the program restarts", file=sys.stderr, flush=True)
     os.execv(sys.executable, sys.orig_argv)
