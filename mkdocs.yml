@@ -88,6 +88,7 @@ nav:
           - use/iceberg.md
           - use/change-data.md
           - use/console.md
+          - use/shared-console.md
           - use/transactions.md
           - use/queues.md
           - use/delays.md
@@ -149,6 +150,8 @@ nav:
           - reference/commands.md
           - reference/sdk.md
           - reference/sdk-differences.md
+          - reference/event-types.md
+          - reference/queue-limits.md
           - reference/tables.md
           - reference/columns.md
           - reference/sink.md
@@ -170,6 +173,7 @@ nav:
           - reference/compatibility.md
           - reference/known-problems.md
           - reference/schema-compatibility.md
+          - reference/data-contracts.md
           - reference/clients-under-faults.md
           - reference/debezium.md
           - reference/platforms.md
