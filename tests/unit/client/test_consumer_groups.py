@@ -936,17 +936,23 @@ def test_what_was_read_of_partitions_that_are_no_longer_assigned_is_committed() 
     run(body)
 
 
-def test_each_poll_raises_for_a_missing_committed_offset_until_a_seek() -> None:
+@pytest.mark.parametrize("arrivals", [[P0, P1], [P1, P0]], ids=["records first", "error first"])
+def test_each_poll_raises_for_a_missing_committed_offset_until_a_seek(arrivals: list[TopicPartition]) -> None:
+    """Partitions take turns in the order in which their data arrives, and the error holds back no other records."""
+
     async def body(world: World) -> None:
         consumer = await world.consumer(auto_offset_reset="none")
-        consumer.assign([P0])
         await consumer.commit({P0: 0})
-        consumer.assign([P0, P1])
-        assert consumer._core is not None
-        consumer.seek(P0, 0)
-        p0, p1 = (consumer._core.positions[partition] for partition in (P0, P1))
-        await until(lambda: p0.has_data and p1.has_data)
-        assert [len(records) for records in (await consumer.poll()).values()] == [10], "what is good comes first"
+        core = consumer._core
+        assert core is not None
+        for assigned in (arrivals[:1], arrivals):
+            consumer.assign(assigned)
+            await until(lambda: all(position.has_data for position in core.positions.values()))
+
+        if arrivals[0] == P1:
+            with pytest.raises(NoOffsetForPartitionError, match="orders-1"):
+                await consumer.poll()
+        assert [len(records) for records in (await consumer.poll()).values()] == [10]
         for _ in range(2):
             with pytest.raises(NoOffsetForPartitionError, match="orders-1"):
                 await consumer.poll(100)
