@@ -52,7 +52,8 @@ class Load:
         """
         self._wait_for_new_writes()
         acknowledged = dict(self._acknowledged)
-        durations_s, self._durations_s = self._durations_s, []
+        durations_s = self._durations_s
+        self._durations_s = []
         self._read_up_to(acknowledged)
         return f"{sum(acknowledged.values())} records are intact; the longest pause was {max(durations_s):.2f} s"
 

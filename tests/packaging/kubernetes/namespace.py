@@ -18,6 +18,7 @@ from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
 CHART: Final = "deploy/helm/klamm"
 MIN_READY_S: Final = yaml.safe_load((ROOT / CHART / "values.yaml").read_text())["minReadySeconds"]
 NODES: Final = "--selector app.kubernetes.io/name=klamm"
+_POLL_INTERVAL_S: Final = 2
 
 TEST_VALUES: Final = "--set allowSharedMachines=true,resources.requests.cpu=100m,minReadySeconds=0"
 """With these, two clusters fit on one small machine, and a test does not spend most of its time between two pods."""
@@ -30,7 +31,7 @@ def eventually(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + COMMAND_TIMEOUT_S
     while not condition():
         assert time.monotonic() < deadline, f"waited {COMMAND_TIMEOUT_S} s in vain"
-        time.sleep(2)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 class Namespace:

@@ -42,8 +42,8 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
         (first,), (node, _) = pod_of(manifests)["initContainers"], pod_of(manifests)["containers"]
         folder = tmp_path / name
         folder.mkdir()
-        given = [expanded(each, variables_of(first, name)) for each in first["command"][3:] + first["args"]]
-        assert certificates.main([each.replace("/etc/kafka/node", str(folder)) for each in given]) == 0
+        given = [expanded(argument, variables_of(first, name)) for argument in first["command"][3:] + first["args"]]
+        assert certificates.main([argument.replace("/etc/kafka/node", str(folder)) for argument in given]) == 0
         mounted = config_map(manifests, "events-settings")[name] if name.startswith("events") else ""
         settings = node_settings({"HOSTNAME": name} | variables_of(node, name), mounted=mounted)
         file = folder / "node.properties"
@@ -75,21 +75,23 @@ def test_a_node_cannot_ask_for_the_authority_and_an_update_leaves_it(make: Calla
     pod = pod_of(make())
     name = the_one(make(), "StatefulSet")["metadata"]["name"]
     kept = [f"{name}-formed", f"{name}-authority"]
-    assert not [each for each in make() if each["metadata"]["name"] in kept], "an uninstall would delete them"
+    assert not [manifest for manifest in make() if manifest["metadata"]["name"] in kept], (
+        "an uninstall would delete them"
+    )
     assert pod["automountServiceAccountToken"] is False
     assert not any("secret" in volume for volume in pod["volumes"])
     assert "account" not in {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
     rules = the_one(make(), "Role")["rules"]
-    assert [rule["resourceNames"] for rule in rules] == [[each] for each in kept]
+    assert [rule["resourceNames"] for rule in rules] == [[name] for name in kept]
     assert all(rule["verbs"] == ["get", "create", "patch"] for rule in rules)
-    assert [each["name"] for each in the_one(make(), "RoleBinding")["subjects"]] == [pod["serviceAccountName"]]
+    assert [subject["name"] for subject in the_one(make(), "RoleBinding")["subjects"]] == [pod["serviceAccountName"]]
 
 
 @pytest.mark.hole("28-open-port")
 @both
 def test_only_the_ports_for_clients_are_open_to_every_pod(make: Callable[[], list[Manifest]]) -> None:
     rules = the_one(make(), "NetworkPolicy")["spec"]["ingress"]
-    assert {each["port"] for rule in rules if not rule.get("from") for each in rule["ports"]} <= {
+    assert {port["port"] for rule in rules if not rule.get("from") for port in rule["ports"]} <= {
         9092,
         9094,
         9192,
@@ -102,7 +104,7 @@ def test_only_the_ports_for_clients_are_open_to_every_pod(make: Callable[[], lis
 def test_clients_outside_need_tls_and_a_password_by_default(start: Start) -> None:
     config = start(four_pods_of_the_chart(), "events-3")
     assert isinstance(config, BrokerConfig) and config.kafka is not None
-    (outside,) = (each for each in config.kafka.listeners if each.name == "EXTERNAL")
+    (outside,) = (listener for listener in config.kafka.listeners if listener.name == "EXTERNAL")
     assert outside.security.tls is not None and outside.security.sasl is not None
 
 
@@ -189,13 +191,13 @@ def test_the_wait_before_a_stop_leaves_time_for_the_hand_over(make: Callable[[],
 @both
 def test_an_image_that_was_loaded_into_the_machine_is_used(make: Callable[[], list[Manifest]]) -> None:
     pod = pod_of(make())
-    assert {each["imagePullPolicy"] for each in pod["initContainers"] + pod["containers"]} == {"IfNotPresent"}
+    assert {container["imagePullPolicy"] for container in pod["initContainers"] + pod["containers"]} == {"IfNotPresent"}
 
 
 def test_annotations_reach_the_external_services_and_restart_no_node() -> None:
     annotations = {"example.org/private": "true"}
     manifests = chart_manifests(nodes=4, external=EXTERNAL | {"annotations": annotations})
-    services = [each["metadata"] for each in manifests if each["metadata"]["name"].endswith("-external")]
+    services = [manifest["metadata"] for manifest in manifests if manifest["metadata"]["name"].endswith("-external")]
     assert [service["annotations"] for service in services] == [annotations] * 4
     assert the_one(manifests, "StatefulSet") == the_one(four_pods_of_the_chart(), "StatefulSet")
 
