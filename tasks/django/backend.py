@@ -176,12 +176,12 @@ class KlammBackend(BaseTaskBackend):
         error_classes = []
         for path in self._reject_on:
             try:
-                found = import_string(path) if isinstance(path, str) else None
+                imported = import_string(path) if isinstance(path, str) else None
             except ImportError as error:
                 raise ImproperlyConfigured(f"{rule}: {error}") from None
-            if not isinstance(found, type) or not issubclass(found, Exception):
+            if not isinstance(imported, type) or not issubclass(imported, Exception):
                 raise ImproperlyConfigured(f"{rule}, but it has {path!r}")
-            error_classes.append(found)
+            error_classes.append(imported)
         return tuple(error_classes)
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:

@@ -26,9 +26,10 @@ import django
 from django.db import close_old_connections
 from django.tasks import task_backends
 
+from .attempt import Attempt
 from .errors import TimeLimitExceeded, WorkerLost
 from .logs import show_failures_by_default
-from .runner import STORE_SECONDS_MAX, Action, Attempt, Outcome, Runner
+from .runner import STORE_SECONDS_MAX, Action, Outcome, Runner
 from .stop_signals import handling_stop_signals
 from .template import ForkedProcess
 

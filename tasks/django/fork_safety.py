@@ -54,6 +54,7 @@ def shared_resource() -> str | None:
 
 def _peer(descriptor: int) -> str | None:
     """Returns the server or the SQLite file that a descriptor is connected to."""
+    assert sys.platform == "linux", "other platforms never fork"
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISREG(mode) and os.pread(descriptor, len(_SQLITE_HEADER), 0) == _SQLITE_HEADER:
         return os.readlink(f"/proc/self/fd/{descriptor}")

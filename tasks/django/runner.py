@@ -18,6 +18,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
 
 from . import sentry, traces
+from .attempt import Attempt
 from .backend import KlammBackend
 from .errors import Postpone, Reject, summary, task_error
 from .library_names import normalize_json, set_return_value, update
@@ -34,24 +35,6 @@ _BRIEF_SECONDS_MAX: Final = 5
 _PAUSE_SECONDS: Final = 1
 _REASON_LENGTH_MAX: Final = 1_000
 _DATABASE_UNAVAILABLE: Final = (OperationalError, InterfaceError)
-
-
-class Attempt(NamedTuple):
-    """One delivery of a job."""
-
-    queue: str
-    number: int  # from 1
-    is_last: bool
-    worker_id: str
-    began_at: str  # in ISO format
-    trace_context: traces.TraceContext
-    value: bytes
-
-    def worker_ids(self, stored_ids: list[str]) -> list[str]:
-        """Returns an id for each attempt up to this one, because Django counts them. Unknown ones are empty."""
-        known_ids = stored_ids[: self.number - 1]
-        unknown_ids = [""] * (self.number - 1 - len(known_ids))
-        return [*known_ids, *unknown_ids, self.worker_id]
 
 
 class Action(StrEnum):

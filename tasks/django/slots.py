@@ -6,10 +6,11 @@ from typing import Final
 
 from django.db import close_old_connections, connections
 
+from .attempt import Attempt
 from .child import Child, Limits
 from .child_starter import ChildStarter
 from .errors import TimeLimitExceeded, WorkerLost
-from .runner import Attempt, Outcome
+from .runner import Outcome
 from .worker import Worker
 
 _FAILED_STARTS_MAX: Final = 3

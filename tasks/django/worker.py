@@ -13,12 +13,13 @@ from django.utils import timezone
 
 from ...client import Job
 from . import traces
+from .attempt import Attempt
 from .backend import KlammBackend
 from .commits import run_committed_in_test
 from .errors import WorkerLost
 from .message import MALFORMED, Message
 from .pools import release_pooled_connections
-from .runner import Action, Attempt, Outcome, Runner
+from .runner import Action, Outcome, Runner
 from .upkeep import Upkeep
 
 

@@ -86,8 +86,8 @@ class TaskAdmin(admin.ModelAdmin):
         with_id = rows.filter(id=term.strip())
         if "-" in term or with_id.exists():  # Klamm's ids have hyphens, and paths have none
             return with_id, False
-        found, may_have_duplicates = super().get_search_results(request, rows, term)
-        return found, may_have_duplicates
+        matches, may_have_duplicates = super().get_search_results(request, rows, term)
+        return matches, may_have_duplicates
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False

@@ -32,10 +32,10 @@ from django.utils import timezone
 
 from ....client import KafkaError, MessageSizeTooLargeError
 from ....proto.delays import DELAY_MS_MAX
+from ..attempt import Attempt
 from ..errors import Cancelled, WorkerLost, summary, task_error
 from ..library_names import RETURN_VALUE, set_return_value, update
 from ..message import ID_LENGTH_MAX, Message, parse_time
-from ..runner import Attempt
 from ..schedule import TICK_AGE_MAX, TICK_PREFIX, entry_digest
 from ..traces import TraceContext
 
