@@ -84,10 +84,11 @@ class GrpcMemory:
         return self.requests.take(connection, connection.user, size_bytes)
 
     @asynccontextmanager
-    async def reserve_arrival(self, user: str, size_bytes: int) -> AsyncIterator[None]:
+    async def reserve_arrival(self, user: str, size_bytes: int) -> AsyncIterator[Callable[[int], None]]:
         """Waits until an announced request may be read, and counts it while the body reads it.
 
         gRPC receives a whole message for each stream that is being read, so only a few may be read at a time.
+        If `size_bytes` is an estimate, the body corrects it with the function that it is given.
         """
         announced = self._announced
         # A user waits for its own share first, so that it cannot block the line of all users.
@@ -97,10 +98,16 @@ class GrpcMemory:
                 await self._pause_while(user, lambda: announced.total >= announced.limit or self._has_backlog())
 
         reservation = object()
-        announced.set(reservation, user, min(size_bytes, announced.limit // 3))  # so one user cannot fill it
+        reserved_bytes_max = announced.limit // 3  # so one user cannot fill it
+        announced.set(reservation, user, min(size_bytes, reserved_bytes_max))
+
+        def correct(actual_bytes: int) -> None:
+            if announced.amount_of(reservation):  # it may have expired
+                announced.set(reservation, user, min(actual_bytes, reserved_bytes_max))
+
         expiry = asyncio.get_running_loop().call_later(RESERVATION_SECONDS_MAX, announced.release, reservation)
         try:
-            yield
+            yield correct
         finally:
             expiry.cancel()
             announced.release(reservation)

@@ -1,7 +1,7 @@
 """The first interceptor at the gRPC port: counts each call and its messages against the budgets of its user.
 
 gRPC has received a request before the broker sees it, so waiting would free nothing: one that does not fit is refused.
-Only a produce request that its client has announced can wait.
+Only a produce request that is known in advance can wait: its stream has announced it, or it has a call of its own.
 Compressed requests are decompressed here, when a method reads them. So that never happens before a login.
 """
 
@@ -32,6 +32,9 @@ _MESSAGE_OVERHEAD_BYTES: Final = 192
 _BYTES_PER_OVERHEAD_BYTE: Final = 256
 """What a socket receives besides messages: headers, the frames of HTTP/2 and TLS, and the updates of windows."""
 _PRODUCE_STREAM: Final = "/klamm.v1.Broker/ProduceStream"
+_SINGLE_PRODUCES: Final = ("/klamm.v1.Broker/Produce", "/klamm.records.v1.Records/Publish")
+_EXPECTED_PRODUCE_BYTES: Final = 1024 * 1024
+"""A single produce request counts as this much until it has arrived. It is the default limit of Kafka's producers."""
 _FETCH_STREAM: Final = "/klamm.v1.Broker/FetchStream"
 _OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Replication/")
 """In a cluster without security, other brokers call these at the port for clients. They are never refused."""
@@ -49,6 +52,7 @@ class _Method(NamedTuple):
     is_limited: bool
     keeps_requests: bool  # until the call ends; otherwise each only until the next is read
     keeps_responses: bool  # each until the next one; otherwise only until it is sent
+    is_single_produce: bool
 
 
 class MemoryGuard(grpc.aio.ServerInterceptor):
@@ -70,10 +74,15 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
             if handler is None:
                 return None
             behaviour = handler.unary_unary or handler.stream_unary or handler.unary_stream or handler.stream_stream
-            is_generator = inspect.isasyncgenfunction(behaviour)
-            is_limited = not name.startswith(_OF_NODES)
-            keeps_responses = handler.response_streaming and name != _FETCH_STREAM
-            method = _Method(handler, behaviour, is_generator, is_limited, name != _PRODUCE_STREAM, keeps_responses)
+            method = _Method(
+                handler,
+                behaviour,
+                is_generator=inspect.isasyncgenfunction(behaviour),
+                is_limited=not name.startswith(_OF_NODES),
+                keeps_requests=name != _PRODUCE_STREAM,
+                keeps_responses=handler.response_streaming and name != _FETCH_STREAM,
+                is_single_produce=name in _SINGLE_PRODUCES,
+            )
             self._methods[name] = method
         call = _Call(self._memory, method)
         if method.handler.response_streaming:
@@ -82,7 +91,15 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
 
 
 class _Call:
-    __slots__ = ("_connection", "_has_ended", "_memory", "_method", "_request_bytes", "_response_bytes")
+    __slots__ = (
+        "_connection",
+        "_correct_reservation",
+        "_has_ended",
+        "_memory",
+        "_method",
+        "_request_bytes",
+        "_response_bytes",
+    )
 
     def __init__(self, memory: GrpcMemory, method: _Method) -> None:
         self._memory = memory
@@ -90,6 +107,7 @@ class _Call:
         self._request_bytes = 0
         self._response_bytes = 0
         self._has_ended = False
+        self._correct_reservation: Callable[[int], None] | None = None
         self._connection: GrpcConnection
 
     async def serve(self, _: object, context: Context) -> Any:
@@ -111,16 +129,25 @@ class _Call:
         try:
             if method.is_limited:
                 await connection.wait_for_turn()
-            request = self._requests(context) if method.handler.request_streaming else await read_single(context)
-            if not method.is_generator:
-                return await method.behaviour(request, context)
-            async for response in method.behaviour(request, context):
-                await context.write(response)
-                del response  # an idle stream must not keep it
-                if not method.keeps_responses:
-                    self._release_response()
+            if method.is_single_produce and MEMORY_SCALE.is_reduced:
+                async with self._memory.reserve_arrival(connection.user, _EXPECTED_PRODUCE_BYTES) as correct:
+                    self._correct_reservation = correct
+                    return await self._run_method(context)
+            return await self._run_method(context)
         except (InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError) as error:
             await abort_with(context, error)
+
+    async def _run_method(self, context: Context) -> Any:
+        method = self._method
+        request = self._requests(context) if method.handler.request_streaming else await read_single(context)
+        if not method.is_generator:
+            return await method.behaviour(request, context)
+        async for response in method.behaviour(request, context):
+            await context.write(response)
+            del response  # an idle stream must not keep it
+            if not method.keeps_responses:
+                self._release_response()
+        return None
 
     async def _requests(self, context: Context) -> AsyncGenerator[Any]:
         announced_bytes = 0
@@ -195,6 +222,8 @@ class _Call:
         return ThrottlingQuotaExceededError(f"nothing was done: {held}; try again when some have ended")
 
     def _parse(self, data: bytes) -> Any:
+        if self._correct_reservation is not None:
+            self._correct_reservation(len(data))
         deserialize = self._method.handler.request_deserializer
         return data if deserialize is None else deserialize(data)
 

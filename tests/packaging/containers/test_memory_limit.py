@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import struct
@@ -13,15 +14,20 @@ from typing import Final
 
 import confluent_kafka
 import docker
+import grpc
 import pytest
+from harness.relay import Relay
 from klamm.client import Admin, Consumer, Producer
+from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.transport import channels
 
 CLIENTS: Final = 32
 PARTITIONS: Final = 24
 VALUE: Final = os.urandom(900_000)
 KAFKA: Final = ("127.0.0.1", 9092)
-GRPC: Final = "127.0.0.1:9192"
+GRPC_PORT: Final = 9192
+GRPC: Final = f"127.0.0.1:{GRPC_PORT}"
+OWN_CONNECTION: Final = ("grpc.use_local_subchannel_pool", 1)  # as clients in separate processes have
 _PARTITION_HEAD: Final = struct.Struct(">ih20xi")  # in a response of Fetch 4: partition, error, size of the records
 _RESPONSE_HEAD_BYTES: Final = 24
 
@@ -89,8 +95,7 @@ def test_consumers_of_the_sdk_catch_up_with_a_large_record_among_the_others() ->
 
 
 def test_hundreds_of_producers_of_the_sdk_send_at_once_and_need_no_retry(monkeypatch: pytest.MonkeyPatch) -> None:
-    own_connection = ("grpc.use_local_subchannel_pool", 1)  # as producers in separate processes have
-    monkeypatch.setattr(channels, "CLIENT_OPTIONS", (*channels.CLIENT_OPTIONS, own_connection))
+    monkeypatch.setattr(channels, "CLIENT_OPTIONS", (*channels.CLIENT_OPTIONS, OWN_CONNECTION))
     count = 250
     all_have_a_stream = threading.Barrier(count, timeout=120)
     with Producer(bootstrap_servers=GRPC) as first:
@@ -104,6 +109,24 @@ def test_hundreds_of_producers_of_the_sdk_send_at_once_and_need_no_retry(monkeyp
 
     with ThreadPoolExecutor(count) as pool:
         assert len(set(pool.map(send, range(count)))) == count
+
+
+def test_hundreds_of_generated_clients_publish_at_once_and_need_no_retry() -> None:
+    count = 250
+    request = records_pb2.PublishRequest(topic="orders")
+    request.records.add(value=VALUE, partition=0)
+
+    async def publish(port: int) -> int:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=[OWN_CONNECTION]) as channel:
+            response = await records_pb2_grpc.RecordsStub(channel).Publish(request, timeout=240, wait_for_ready=True)
+        return int(response.records[0].offset)
+
+    async def publish_all() -> list[int]:
+        # Over loopback alone, each request would have arrived before the next one begins.
+        async with Relay(GRPC_PORT, bytes_per_second=2_000_000) as relay:
+            return await asyncio.gather(*(publish(relay.port) for _ in range(count)))
+
+    assert sorted(asyncio.run(publish_all())) == list(range(count))
 
 
 def test_delayed_and_other_batches_that_expand_to_60_mb_arrive() -> None:

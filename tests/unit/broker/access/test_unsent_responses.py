@@ -115,6 +115,18 @@ def test_an_announced_request_waits_until_the_earlier_ones_have_arrived(users: l
     run_as_a_broker_does(main())
 
 
+def test_requests_that_turn_out_to_be_small_make_nobody_wait() -> None:
+    async def main() -> None:
+        memory = GrpcMemory(Mock())
+        async with AsyncExitStack() as serving:
+            for _ in range(100):
+                correct = await serving.enter_async_context(memory.reserve_arrival("ann", MIB))
+                correct(100)
+                assert memory.requests.actions["paused"] == 0
+
+    run_as_a_broker_does(main())
+
+
 def test_requests_that_never_arrive_delay_only_their_user_and_not_forever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_memory, "RESERVATION_SECONDS_MAX", 0.01)
 
