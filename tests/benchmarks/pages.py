@@ -24,6 +24,7 @@ PENDING: Final = ROOT / FOLDER / "results.json"
 """The results of earlier runs with `--publish`. They let the long comparison run in parts."""
 END_MARK: Final = "<!-- up to here -->"
 LOSSES_NAMED_MAX: Final = 4
+OTHER_VERSION: Final = "†"
 
 Results = Mapping[str, RowResult]
 
@@ -151,6 +152,8 @@ def write_performance(page: Path, new: Results) -> None:
         f"and Apache Kafka {first.environment['Apache Kafka']}.",
         _other_losses(results),
     ]
+    if any(result.environment != first.environment for result in results.values()):
+        parts.append(f"Lines with {OTHER_VERSION} were measured with another version of Klamm, which that file names.")
     if failures := sum(len(result.errors) for result in results.values()):
         parts.append(f"Failed runs, which that file lists too: {failures}.")
     _replace(page, "comparison", parts)
@@ -173,13 +176,13 @@ def _comparison(lines: Sequence[Line], results: Results, usual_rounds: int) -> I
         result = results[line.key]
         unit, *samples = line.measured(result)
         advantage = line.advantage(result) or 1.0
-        notes = []
+        name = line.name
         if result.rounds != usual_rounds:
-            notes.append(_rounds(result.rounds))
+            name += f" ({_rounds(result.rounds)})"
         if result.environment != results[LINES[0].key].environment:
-            notes.append("another version")
+            name += f" {OTHER_VERSION}"
         yield (
-            f"{line.name} ({', '.join(notes)})" if notes else line.name,
+            name,
             unit,
             *map(spread, samples),
             _advantage_text(advantage),
@@ -274,8 +277,8 @@ def _conditions(result: RowResult) -> str:
     used = result.environment
     build = "compiled for" if used["build"] == COMPILED else "in pure"
     return (
-        f"measured on {result.measured[:10]} on {used['cores']} cores ({used['processor']}) "
-        f"with Klamm {used['Klamm']}, {build} Python {used['Python'].partition(',')[0]}"
+        f"measured on {used['cores']} cores ({used['processor']}) "
+        f"with Klamm {build} Python {used['Python'].partition(',')[0]}"
     )
 
 

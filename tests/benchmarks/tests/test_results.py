@@ -47,7 +47,7 @@ def test_a_row_that_is_measured_again_replaces_only_its_own_samples(page: Path) 
 def test_a_row_that_is_measured_with_another_commit_says_so(page: Path) -> None:
     start = results.load(page.with_suffix(".json"))["start"]
     pages.write_performance(page, {"start": replace(start, environment={**start.environment, "Klamm": "newer"})})
-    assert "start a new cluster (another version)" in page.read_text()
+    assert f"start a new cluster {pages.OTHER_VERSION}" in page.read_text()
 
 
 def test_a_page_needs_all_rows_from_one_machine_and_build(page: Path) -> None:
