@@ -185,8 +185,12 @@ class Sink(ConsumerRebalanceListener):
                 raise SinkError(f"{self._topic} is being restored; start the sink when `klamm restore` has finished")
             self._earlier_ids = earlier_topic_ids(self._topic_id, settings)
             self._restores = settings.get(RESTORES, "")
-            self._upsert = "compact" in settings["cleanup.policy"] if upsert is None else upsert
+            is_compacted = "compact" in settings["cleanup.policy"]
+            self._upsert = is_compacted if upsert is None else upsert
             self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
+            if self._upsert and is_compacted:
+                retention_ms = int(settings["delete.retention.ms"])
+                self._retrying(lambda: self._warn_of_expired_deletes(names, retention_ms), _FEW_ATTEMPTS)
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
         logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
@@ -234,6 +238,23 @@ class Sink(ConsumerRebalanceListener):
             self._table.commit(None, {}, offsets)
         if self._table.has_new_restore():
             self._table.follow_restore()
+
+    def _warn_of_expired_deletes(self, names: list[TopicPartition], retention_ms: int) -> None:
+        """Warns if unread tombstones may have expired. It cannot be sure, because compaction leaves no trace."""
+        stored = self._table.offsets()
+        pause_ms = _now_ms() - self._table.iceberg.metadata.last_updated_ms
+        if pause_ms <= retention_ms or not any(stored.values()):
+            return
+        ends = self._source.end_offsets(names)
+        if any(stored.get(name.partition, 0) < end for name, end in ends.items()):
+            logger.warning(
+                "%s was last written %.1f hours ago, which is longer than the delete.retention.ms of %s. If no sink "
+                "ran in that time, the table may keep rows that were deleted. To be sure, copy the topic into a new "
+                "table, and raise that setting above the sink's longest pause",
+                self._progress.table,
+                pause_ms / 3_600_000,
+                self._topic,
+            )
 
     def _open_tables(self) -> None:
         settings = TableSettings(

@@ -9,6 +9,7 @@ import os
 import signal
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir, suppress
@@ -170,6 +171,26 @@ def test_missing_records_and_a_new_topic_stop_the_sink(topic: Topic, through: st
     topic.create()
     with pytest.raises(SinkError, match="created again"):
         topic.sink(**options)
+
+
+def test_an_upsert_warns_if_unread_deletes_may_have_expired(topic: Topic, caplog: pytest.LogCaptureFixture) -> None:
+    def warns_after(hours: int) -> bool:
+        caplog.clear()
+        later_ms = int((time.time() + 3600 * hours) * 1000)
+        with patch("klamm.tables.iceberg.sink._now_ms", return_value=later_ms):
+            topic.sink()
+        return "delete.retention.ms" in caplog.text
+
+    topic.create("compact")  # it keeps tombstones for 24 hours
+    topic.send({"n": 1}, key=b"a")
+    assert not warns_after(hours=25), "the table is new"
+    assert not warns_after(hours=25), "nothing is unread"
+
+    topic.send({"n": 2}, key=b"a")
+    assert not warns_after(hours=23)
+
+    topic.send(None, key=b"a")
+    assert warns_after(hours=25)
 
 
 def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) -> None:
