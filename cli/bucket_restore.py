@@ -25,7 +25,7 @@ from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_sett
 
 
 def restore_local_cluster(options: RestoreOptions, folder: Path, wanted: UpOptions) -> None:
-    """Restores a round into this folder. A new cluster becomes a secure one if the round needs that."""
+    """Restores a cluster into this folder. A new one becomes secure if the restore point needs that."""
     try:
         _restore(options, folder, wanted)
     except LoginsNeededError:

@@ -294,6 +294,7 @@ def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topi
     deleted = command(klamm, "klamm queues delete mailers")
     assert "still arrive" in deleted
     assert "klamm queues setup" in deleted
+    assert deleted.index("klamm topics delete") < deleted.index("Deleted"), "the advice must come in time"
     assert "2 scheduled" in command(klamm, "klamm topics delete mails")
     klamm.wait_until(lambda: "mails" not in command(klamm, "klamm topics list"))
 
