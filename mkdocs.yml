@@ -172,6 +172,7 @@ nav:
       - Compatibility:
           - reference/compatibility.md
           - reference/known-problems.md
+          - reference/kafka-differences.md
           - reference/schema-compatibility.md
           - reference/data-contracts.md
           - reference/clients-under-faults.md
