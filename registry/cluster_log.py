@@ -220,8 +220,10 @@ class ClusterLog:
         """
         known = self._restores  # taken now, because `open` may run during the request
         (topic,) = await self._admin.describe_topics([self._topic])
-        if not known.issuperset(topic.restores):
+        if not self._restores.issuperset(topic.restores):
             raise self._restored()
+        if not known.issuperset(topic.restores):  # only this call is outdated
+            raise LogRestoredError(f"the topic {self._topic} was restored during the request")
         return topic
 
     def _restored(self) -> LogRestoredError:

@@ -11,10 +11,11 @@ from urllib.request import Request, urlopen
 import pytest
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S
-from klamm.client import Admin, Producer
+from klamm.client import Admin, AsyncAdmin, Producer, TopicInfo
 from klamm.deploy.local import LocalCluster
 from klamm.registry.cluster_log import ClusterLog
 from klamm.registry.configuration import set_config
+from klamm.registry.log import LogRestoredError
 from klamm.registry.store import Store
 
 
@@ -85,6 +86,35 @@ def test_a_running_registry_follows_a_restore_from_the_bucket() -> None:
             assert state.cluster_id_floor > 0
         finally:
             await store.close()
+
+    with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
+        asyncio.run(run(cluster))
+
+
+@pytest.mark.rules("51")
+def test_late_news_of_a_restore_stops_its_write_but_needs_no_second_reload(monkeypatch: pytest.MonkeyPatch) -> None:
+    """During a reload, the registry cannot tell whether another write has succeeded."""
+    describe_topics = AsyncAdmin.describe_topics
+
+    async def run(cluster: LocalCluster) -> None:
+        log = ClusterLog({"bootstrap_servers": cluster.bootstrap_servers})
+
+        async def describe_after_a_reload(admin: AsyncAdmin, names: list[str]) -> list[TopicInfo]:
+            monkeypatch.setattr(AsyncAdmin, "describe_topics", describe_topics)
+            await asyncio.to_thread(cluster.stop)  # this makes a restore point
+            await asyncio.to_thread(cluster.restore_from_bucket)
+            await log.open()
+            return await describe_topics(admin, names)
+
+        try:
+            await log.open()
+            await log.append(b"kept", b"value")
+            monkeypatch.setattr(AsyncAdmin, "describe_topics", describe_after_a_reload)
+            with pytest.raises(LogRestoredError):
+                await log.append(b"decided before the restore", b"value")
+            assert await log.end_offset() == 1
+        finally:
+            await log.close()
 
     with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
         asyncio.run(run(cluster))
