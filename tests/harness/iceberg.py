@@ -42,8 +42,8 @@ def duckdb_with_iceberg() -> Any:
 
 def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = None) -> list[tuple[Any, ...]]:
     """Returns the rows of a table's folder or metadata file by partition and offset, if DuckDB and polars agree."""
-    # After a restore, a new row can have the offset of a lost one.
-    order = ("_topic_partition", "_offset", "_timestamp")
+    # After a restore, a new row can have the offset of a lost one. Made-up records then share their timestamp too.
+    order = ("_topic_partition", "_offset", "_timestamp", "_key")
     with duckdb_with_iceberg().cursor() as connection:
         if s3:
             connection.execute(
