@@ -146,8 +146,8 @@ class Child:
 
 def serve_forked(backend_alias: str, descriptors: Sequence[int]) -> None:
     """The main function of a child that has inherited the site."""
-    pipe, lifeline = map(Connection, descriptors)
-    _serve(backend_alias, pipe, lifeline, must_load_site=False)
+    pipe, lifeline = descriptors
+    _serve(backend_alias, Connection(pipe), Connection(lifeline), must_load_site=False)
 
 
 def serve_spawned(backend_alias: str, pipe: Connection, lifeline: Connection) -> None:

@@ -54,7 +54,6 @@ def shared_resource() -> str | None:
 
 def _peer(descriptor: int) -> str | None:
     """Returns the server or the SQLite file that a descriptor is connected to."""
-    assert sys.platform == "linux", "other platforms never fork"
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISREG(mode) and os.pread(descriptor, len(_SQLITE_HEADER), 0) == _SQLITE_HEADER:
         return os.readlink(f"/proc/self/fd/{descriptor}")
@@ -64,7 +63,8 @@ def _peer(descriptor: int) -> str | None:
         return None
 
     # Without SOCK_NONBLOCK, Python would apply its default timeout, and so change the mode of the site's socket.
-    with socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=os.dup(descriptor)) as copy:
+    # O_NONBLOCK is the same flag on Linux, and its name also exists on macOS.
+    with socket.socket(type=socket.SOCK_STREAM | os.O_NONBLOCK, fileno=os.dup(descriptor)) as copy:
         if copy.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:  # datagrams cannot get mixed up
             return None
         address = copy.getpeername()
