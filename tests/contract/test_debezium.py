@@ -200,12 +200,12 @@ def connector_settings(format: Format, database_port: int, registry_url: str) ->
     assert settings["database.dbname"] == DATABASE
     settings["database.port"] = database_port
     settings["database.user"] = USER
+    settings["table.include.list"] = ",".join(f"public.{topic.table}" for topic in TOPICS if topic.format is format)
     if format is ENVELOPES:
         return settings
 
     for name in ("name", "topic.prefix", "slot.name", "publication.name"):  # connectors cannot share these
         settings[name] = format.name
-    settings["table.include.list"] = ",".join(f"public.{topic.table}" for topic in TOPICS if topic.format is format)
     if format.excluded_columns:
         settings["column.exclude.list"] = ",".join(f".*[.]{name}" for name in format.excluded_columns)
     if format is AVRO:
