@@ -56,7 +56,10 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
         content = request.WhichOneof("content") or ""
         try:
             if content not in self.handlers:
-                raise UnsupportedVersionError("a broker of the cluster does not know this request; upgrade it")
+                raise UnsupportedVersionError(
+                    "another broker cannot serve this request; give all brokers the same version, and the same bucket "
+                    "if the cluster has one"
+                )
             return await self.handlers[content](request, held)
         except KafkaError as error:
             return ForwardedResponse(error_code=error.error_code, error_message=str(error))
