@@ -45,13 +45,14 @@ pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not instal
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StandingCluster]:
-    first = free_range(10)
+    first = free_range(13)
     plan = ClusterPlan(
         first_broker_port=first,
         first_controller_port=first + 3,
         first_kafka_port=first + 6,
         combined=True,
         registry_port=first + 9,
+        first_http_port=first + 10,
     )
     cluster = StandingCluster.create(tmp_path_factory.mktemp("console") / ".klamm", plan)
     cluster.start()
