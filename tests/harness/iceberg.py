@@ -42,8 +42,11 @@ def duckdb_with_iceberg() -> Any:
 
 def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = None) -> list[tuple[Any, ...]]:
     """Returns the rows of a table's folder or metadata file by partition and offset, if DuckDB and polars agree."""
+    frame = polars.scan_iceberg(str(where), storage_options=s3)
     # After a restore, a new row can have the offset of a lost one. Made-up records then share their timestamp too.
-    order = ("_topic_partition", "_offset", "_timestamp", "_key")
+    order = ["_topic_partition", "_offset", "_timestamp"]
+    if "_key" in frame.collect_schema():
+        order.append("_key")
     with duckdb_with_iceberg().cursor() as connection:
         if s3:
             connection.execute(
@@ -54,7 +57,7 @@ def read_twice(where: Path | str, *columns: str, s3: Mapping[str, str] | None = 
         names = ", ".join(f'"{name}"' for name in columns)
         first = connection.sql(f"select {names} from iceberg_scan('{where}') order by {', '.join(order)}")
         rows = polars.DataFrame(first.to_arrow_table()).rows()
-    second = polars.scan_iceberg(str(where), storage_options=s3).sort(*order).select(columns).collect()
+    second = frame.sort(*order).select(columns).collect()
     assert rows == second.rows(), "DuckDB and polars disagree"
     return list(rows)
 
