@@ -36,7 +36,11 @@ class Client:
         commands = SimpleNamespace(image=lambda: cluster.image)
         self.service = grpc_service(commands=commands, replica_manager=manager(cluster, 1), quotas=quotas)
         self._requests: asyncio.Queue[FetchRequest | None] = asyncio.Queue()
+        test = asyncio.current_task()
+        assert test is not None
         call: Any = Call()
+        # The call ends with the test. Otherwise the garbage collector would close it later, without an event loop.
+        call.add_done_callback = test.add_done_callback
         self.responses: Any = self.service.FetchStream(self._sent(), call)
 
     async def _sent(self) -> AsyncIterator[FetchRequest]:
