@@ -137,9 +137,9 @@ def test_a_restored_cluster_has_the_records_and_serves_the_next_test(klamm: Kit)
     orders.seed(["new"])
     klamm.restore_from_bucket()
     assert texts(klamm) == ["old", "new"]
-    klamm.wait_until(lambda: re.search(r"state is \d+ s old", command("status --wait")))
+    klamm.wait_until(lambda: re.search(r"restore point is \d+ s old", command("status --wait")))
     for _ in range(3):  # whichever broker it asks first
-        assert re.search(r"state is \d+ s old", *asyncio.run(console_pages(klamm, "/brokers")))
+        assert re.search(r"restore point is \d+ s old", *asyncio.run(console_pages(klamm, "/brokers")))
     with klamm.bucket.down():
         orders.seed(["lost"])
         klamm.restore_from_bucket(back_up=False)
