@@ -40,7 +40,7 @@ def author_keys(names: Iterable[str]) -> list[str]:
 
 
 def safe_to_copy(settings: Mapping[str, str]) -> dict[str, str]:
-    """Returns a group's settings and their authors, without those that would lend the copier's permissions.
+    """Returns a group's settings and their authors, without those that would use the copier's permissions.
 
     Apache Kafka does not know the authors.
     """

@@ -36,7 +36,7 @@ class HeldRows:
         return rows.properties == self._properties and rows.rows.schema.equals(self._columns, check_metadata=True)
 
     def maybe_add(self, rows: Rows, reached: dict[int, int]) -> bool:
-        """Holds the rows and returns True, if they have the right form and leave room for as many again."""
+        """Holds the rows and returns True if they match the held ones, and a second such batch would still fit."""
         size_bytes = sum(table.nbytes for table in (rows.rows, rows.facts, rows.rejected) if table is not None)
         if not self.has_form_of(rows) or self._size_bytes + 2 * size_bytes > COMMIT_BYTES:
             return False
