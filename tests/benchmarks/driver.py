@@ -69,7 +69,10 @@ class Driver:
                 work.close()
 
     def _start(self, row: Row, side: Side) -> Work:
-        work = side.start_cluster(row.brokers, over_tls=row.over_tls) if row.brokers else Work(side)
+        if row.brokers:
+            work = side.start_cluster(row.brokers, over_tls=row.over_tls, settings=row.settings)
+        else:
+            work = Work(side)
         work.scale = self._scale
         return work
 
@@ -91,5 +94,6 @@ def _groups(rows: Iterable[Row]) -> list[list[Row]]:
     """Groups the rows that can share a cluster."""
     groups: dict[object, list[Row]] = {}
     for row in rows:
-        groups.setdefault(row.key if row.alone or not row.brokers else (row.brokers, row.over_tls), []).append(row)
+        has_own_cluster = row.alone or row.settings or not row.brokers
+        groups.setdefault(row.key if has_own_cluster else (row.brokers, row.over_tls), []).append(row)
     return list(groups.values())

@@ -43,6 +43,8 @@ class Row(NamedTuple):
     """Whether the row needs a cluster that no other row uses."""
     over_tls: bool = False
     klamm_only: bool = False
+    settings: Mapping[str, str] | None = None
+    """Settings for the brokers of every side. A row that has any gets a cluster of its own."""
 
 
 @dataclass(frozen=True)

@@ -34,6 +34,9 @@ from benchmarks.rows import (
 _warm = partial(Row, warm=True)
 _klamm_only = partial(Row, klamm_only=True)
 
+_REPLICATED_ACCEPTS: Final = {"offsets.topic.replication.factor": "3"}
+"""Klamm stores the accepts of a share group in this topic. Kafka has another topic for them, with three replicas."""
+
 # Rows with the same number of brokers share a cluster. So the rows that need a new cluster come first, and the rows
 # that kill nodes come last.
 COMPARISON: Final = (
@@ -82,7 +85,7 @@ ORDINARY: Final = (
 )
 SHARE: Final = (
     Row("share-1", "a share group, one broker", queues.share_group, 1, warm=True, alone=True),
-    Row("share-3", "a share group, three brokers", queues.share_group, 3, warm=True, alone=True),
+    Row("share-3", "a share group, three brokers", queues.share_group, 3, warm=True, settings=_REPLICATED_ACCEPTS),
 )
 COSTS: Final = (
     Row("request-cost", "processor time of a one-record request", costs.request_cost, 1, alone=True),

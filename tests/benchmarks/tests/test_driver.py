@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,10 +23,11 @@ class FakeSide(Side):
     events: list[str] = field(default_factory=list)
     can_start: bool = True
 
-    def start_cluster(self, brokers: int, *, over_tls: bool = False) -> Work:
+    def start_cluster(self, brokers: int, *, over_tls: bool = False, settings: Mapping[str, str] | None = None) -> Work:
         if not self.can_start:
             raise OSError("no port")
         self.events.append(f"{self.name}{brokers}")
+        self.events.extend(f"{name}={value}" for name, value in (settings or {}).items())
         return Work(self, SimpleNamespace(pids=list, close=lambda: self.events.append("closed")))
 
 
@@ -56,6 +57,12 @@ def test_sides_take_turns_and_only_single_brokers_run_at_the_same_time() -> None
     for result in driver.results.values():
         assert (result.rounds, result.errors) == (2, [])
         assert result.figures == {"figure": {KLAMM: [1.0, 1.0], KAFKA: [1.0, 1.0]}}
+
+
+def test_the_settings_of_a_row_apply_to_every_side_and_to_no_other_row() -> None:
+    events: list[str] = []
+    run([make_row("a", 3)._replace(settings={"x": "1"}), make_row("b", 3)], events)
+    assert " ".join(events) == "klamm3 x=1 a closed kafka3 x=1 a closed klamm3 b closed kafka3 b closed saved"
 
 
 def test_a_failed_row_has_no_samples_and_the_next_row_gets_a_new_cluster() -> None:
