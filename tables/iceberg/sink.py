@@ -497,6 +497,8 @@ class Sink(ConsumerRebalanceListener):
         unread = {name: (offsets[name], end) for name, end in self._source.end_offsets(offsets).items()}
         self._progress.lag = length_of(unread)
         self._progress.partitions = len(offsets)
+        if not offsets:
+            return  # the sink may not have joined its group yet
         try:
             self._source.commit(offsets)
         except KafkaError as error:

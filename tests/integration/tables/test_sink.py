@@ -36,6 +36,7 @@ from klamm.tables import sink
 from klamm.tables.iceberg import SinkError
 from klamm.tables.iceberg.catalog import FolderCatalog
 from klamm.tables.iceberg.sink import Sink
+from klamm.tables.source import Source
 
 
 class Topic:
@@ -345,6 +346,17 @@ def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypat
     step, stop = Sink._step, threading.Event()
     monkeypatch.setattr(Sink, "_step", step_and_stop)
     assert topic.sink(until_end=False, every_s=3600, stop=stop).records == 1
+
+
+def test_a_sink_commits_nothing_to_its_group_before_it_has_joined(topic: Topic) -> None:
+    """The consumer would refuse, and the log would tell the user to call poll()."""
+    topic.create()
+    topic.send({"n": 1})
+    stop = threading.Event()
+    with patch.object(Source, "commit", side_effect=lambda _: stop.set()) as commit:
+        topic.sink(until_end=False, stop=stop)
+    (first_offsets,) = commit.call_args_list[0].args
+    assert first_offsets == {TopicPartition("orders", 0): 0, TopicPartition("orders", 1): 0}
 
 
 @pytest.mark.parametrize("through", ["sdk", "kafka"])
