@@ -19,6 +19,8 @@ from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.settings.node_config import Address
 from ..transport.cancellation import end_tasks
 from ..transport.http_limits import HttpConnection, HttpLimits
+from ..transport.node_identity import node_names
+from ..transport.tls.certificates import Certificates
 from ..transport.tls.ssl_contexts import ServerContexts
 from ..transport.uvicorn_names import H11Protocol, ServerState
 from .middleware import CERTIFICATE
@@ -102,6 +104,8 @@ class Listeners:
         self._settings = settings
         tls = settings.tls
         self._contexts = None if tls is None else ServerContexts(tls.open(), tls.client_auth, tls.configure)
+        if self._contexts is not None:
+            _warn_of_node_certificate(self._contexts.certificates)
         self._sockets: dict[socket.socket, Listener] = {}
         self._state = ServerState()
         self._accepting: list[asyncio.Task[None]] = []
@@ -202,3 +206,12 @@ def _cannot_listen(listener: Listener, error: OSError) -> OSError:
         f"cannot listen on {listener}: {error.strerror or error}; free the port, or choose another one with --port or "
         "in `listeners`"
     )
+
+
+def _warn_of_node_certificate(certificates: Certificates) -> None:
+    key_store = certificates.current.key_store
+    if key_store is not None and node_names(key_store.names.uris):
+        logger.warning(
+            "registry_has_node_certificate reason=whoever breaks into the registry can act as a node and read every "
+            "record; give it a certificate of its own with `klamm certs server registry HOST`"
+        )

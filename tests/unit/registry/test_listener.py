@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +14,8 @@ from harness.kafka_listener import soon
 from klamm.registry import listener
 from klamm.registry.settings import RegistrySettings
 from klamm.transport.http_limits import EXCHANGE
+from klamm.transport.node_identity import NodeName, NodeRole
+from klamm.transport.tls.authority import CertificateAuthority
 from starlette.responses import Response
 
 GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -184,3 +188,15 @@ def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> N
             assert is_intact
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("uris", [[], [str(NodeName("orders", NodeRole.BROKER, 1))]], ids=["server", "node"])
+def test_only_the_certificate_of_a_node_causes_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, uris: list[str]
+) -> None:
+    authority = CertificateAuthority.create("orders", time.time())
+    key_store = tmp_path / "registry.pem"
+    key_store.write_bytes(authority.issue("registry", hosts=["127.0.0.1"], uris=uris))
+    properties = {"listeners": "https://127.0.0.1:0", "ssl.keystore.location": str(key_store)}
+    listener.Listeners(RegistrySettings.from_properties(properties))
+    assert ("klamm certs server" in caplog.text) == bool(uris)
