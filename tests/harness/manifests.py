@@ -33,13 +33,22 @@ def plain_manifests() -> list[Manifest]:
 
 def chart_manifests(**values: Any) -> list[Manifest]:
     """Those of the release `events`. Skips the test without Helm. :raises ValueError: the chart refuses the values"""
+    return [each for each in yaml.safe_load_all(_helm(["template"], values)) if each]
+
+
+def chart_notes(**values: Any) -> str:
+    """What Helm prints after it has installed the release `events`. Skips the test without Helm."""
+    return _helm(["install", "--dry-run=client"], values).partition("\nNOTES:\n")[2]
+
+
+def _helm(action: list[str], values: Mapping[str, Any]) -> str:
     if shutil.which("helm") is None:
         pytest.skip("there is no helm")
-    command = ["helm", "template", "events", str(DEPLOY / "helm" / "klamm"), f"--namespace={NAMESPACE}", "--values=-"]
+    command = ["helm", *action, "events", str(DEPLOY / "helm" / "klamm"), f"--namespace={NAMESPACE}", "--values=-"]
     made = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=False)
     if made.returncode:
         raise ValueError(made.stderr)
-    return [each for each in yaml.safe_load_all(made.stdout) if each]
+    return made.stdout
 
 
 def the_one(manifests: list[Manifest], kind: str) -> Manifest:

@@ -7,7 +7,16 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from harness.manifests import Manifest, chart_manifests, config_map, expanded, plain_manifests, the_one, variables_of
+from harness.manifests import (
+    Manifest,
+    chart_manifests,
+    chart_notes,
+    config_map,
+    expanded,
+    plain_manifests,
+    the_one,
+    variables_of,
+)
 from harness.stored_object import StoredObject
 from klamm.broker.config import BrokerConfig
 from klamm.cluster.settings.node_config import parse_properties
@@ -130,6 +139,16 @@ def test_the_sdk_gets_no_listener_that_lacks_a_protection_from_a_variable() -> N
     variables = [{"name": "KAFKA_LISTENER_NAME_EXTERNAL_SSL_CLIENT_AUTH", "value": "required"}]
     assert "GRPC_EXTERNAL" not in str(chart_manifests(nodes=4, external=EXTERNAL, extraEnv=variables))
     assert "GRPC_EXTERNAL" in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": True}, extraEnv=variables))
+
+
+@pytest.mark.parametrize(
+    ("values", "is_warned"),
+    [({"nodes": 1}, True), ({"nodes": 2}, True), ({"nodes": 3, "controllers": 1}, True), ({"nodes": 3}, False)],
+)
+def test_the_notes_warn_of_a_single_controller(values: dict[str, int], is_warned: bool) -> None:
+    notes = chart_notes(**values)
+    assert "helm test" in notes
+    assert ("not fault tolerant" in notes.lower()) == is_warned
 
 
 def test_values_replace_what_the_chart_would_do() -> None:
