@@ -8,7 +8,17 @@ import typer
 
 from ..client.structs import UpgradeType
 from .commands import command_group
-from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, print_json, print_table, say
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    client_errors,
+    confirm,
+    connected_admin,
+    print_json,
+    print_table,
+    say,
+)
 
 commands = command_group()
 
@@ -38,15 +48,19 @@ def upgrade(
         int | None, typer.Option("--metadata-version", min=1, help="Default: the newest one.")
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether it is possible.")] = False,
+    yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Raise the version of the metadata after an upgrade.
 
-    This enables the new features. The version of Klamm from before the upgrade can then not take part any more. So far,
-    no downgrade can take this back.
+    This enables the new features. It cannot be undone, and nodes with the old version of Klamm can no longer join.
     """
     with connected_admin(bootstrap_servers) as admin:
-        wanted = admin.describe_cluster().metadata_version_max if metadata_version is None else metadata_version
+        cluster = admin.describe_cluster()
+        wanted = cluster.metadata_version_max if metadata_version is None else metadata_version
+        if wanted > cluster.metadata_version and not dry_run:
+            consequence = "This cannot be undone, and nodes with the old version of Klamm can no longer join."
+            confirm(f"Raise metadata.version to {wanted}", bootstrap_servers, yes=yes, details=[consequence])
         admin.update_features(wanted, validate_only=dry_run)
     say(f"metadata.version can be raised to {wanted}." if dry_run else f"metadata.version is {wanted} now.")
 

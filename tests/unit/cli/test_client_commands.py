@@ -8,8 +8,10 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
+from harness.fake_admin import connect_commands_to
 from harness.fake_broker import FakeCluster, ProduceFault
 from harness.fake_orders import cluster_with_orders
 from harness.klamm_command import KLAMM, klamm
@@ -352,6 +354,27 @@ def test_a_deletion_asks_on_a_terminal_and_names_the_cluster(
     klamm("topics", "create", "orders", cluster=cluster)
     unasked = klamm("topics", "delete", "orders", "--yes", cluster=cluster)
     assert (unasked.stdout, unasked.stderr) == (f"Deleted topic orders {where}.\n", "")
+
+
+@pytest.mark.parametrize("command", [("create", "new"), ("alter", "orders")])
+@pytest.mark.parametrize(
+    ("settings", "is_told"),
+    [
+        (["remote.storage.enable=true"], True),
+        (["remote.storage.enable=true", "local.retention.ms=1h"], False),
+        (["remote.storage.enable=true", "local.retention.bytes=1GB"], False),
+        (["remote.storage.enable=false"], False),
+    ],
+)
+def test_tiering_without_a_local_limit_says_that_it_frees_no_disk(
+    command: tuple[str, str], settings: list[str], is_told: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin = MagicMock()
+    admin.create_topics.return_value[0].configure_mock(num_partitions=1, replication_factor=1)
+    connect_commands_to(admin, monkeypatch)
+    done = klamm("topics", *command, *(f"--config={setting}" for setting in settings))
+    assert done.exit_code == 0
+    assert ("local.retention.ms" in done.stderr) == is_told
 
 
 def test_trim_shows_what_would_go_and_asks(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

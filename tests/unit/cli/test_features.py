@@ -7,6 +7,7 @@ from unittest.mock import MagicMock
 import pytest
 from harness.fake_admin import connect_commands_to
 from harness.klamm_command import klamm
+from klamm.cli.terminal import output
 from klamm.client.structs import UpgradeType
 
 
@@ -17,6 +18,21 @@ def test_describe(monkeypatch: pytest.MonkeyPatch) -> None:
     row, _, advice = klamm("features", "describe").stdout.splitlines()[-3:]
     assert row.split() == ["metadata.version", "40", "41"]
     assert advice.endswith("klamm features upgrade")
+
+
+@pytest.mark.parametrize(
+    ("options", "answer", "is_sent"),
+    [((), b"n\n", False), ((), b"y\n", True), (("--yes",), b"", True), (("--dry-run",), b"", True)],
+)
+def test_an_upgrade_asks_first(
+    options: tuple[str, ...], answer: bytes, is_sent: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin = MagicMock()
+    admin.describe_cluster.return_value.configure_mock(metadata_version=40, metadata_version_max=41)
+    connect_commands_to(admin, monkeypatch)
+    monkeypatch.setattr(output, "is_interactive", lambda: True)
+    klamm("features", "upgrade", *options, stdin=answer)
+    assert admin.update_features.called == is_sent
 
 
 @pytest.mark.parametrize(
