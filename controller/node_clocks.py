@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 READING_MS_MAX: Final = 60_000
 """A node that was not heard from for this long is forgotten."""
 _NAMED_MAX: Final = 5
-_ADVICE: Final = "Set the time right, and keep it so with NTP."
+_ADVICE: Final = "Correct the time, and run NTP to keep it correct."
 
 Role = Literal["broker", "controller"]
 
