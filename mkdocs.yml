@@ -187,5 +187,6 @@ nav:
       - internals/ladder.md
       - internals/durability.md
       - internals/performance.md
+      - internals/costs.md
       - internals/simulator.md
       - internals/glossary.md

@@ -1,4 +1,4 @@
-"""Charts as plain SVG: bars for the comparison with Apache Kafka, and curves for docs/operations/scaling.md."""
+"""Charts as plain SVG: bars for the comparison with Apache Kafka, and curves for docs/internals/costs.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes results into docs/internals/performance.md and docs/operations/scaling.md, and draws their charts.
+"""Writes results into docs/internals/performance.md and docs/internals/costs.md, and draws their charts.
 
 Only the text between two marks is generated. The rest of each page is written by hand.
 """
@@ -19,7 +19,7 @@ from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
-SCALING: Final = ROOT / "docs" / "operations" / "scaling.md"
+SCALING: Final = ROOT / "docs" / "internals" / "costs.md"
 PENDING: Final = ROOT / FOLDER / "results.json"
 """The results of earlier runs with `--publish`. They let the long comparison run in parts."""
 END_MARK: Final = "<!-- up to here -->"
