@@ -28,6 +28,10 @@ _LOST_TIMES: Final = (
     "Some values of %r in %s have become null, because they are negative or more than 24 hours, which no time of day "
     "is. Store such durations as numbers in the database."
 )
+_SECOND_SNAPSHOT: Final = (
+    "Debezium has begun a snapshot although %s already had records, as it does after an interrupted snapshot. Rows "
+    "that were deleted in between stay in the copy. If there may be any, take a new snapshot into a new topic."
+)
 _IN_EXTRA: Final = "Some values of %s have no column, and are in _extra as JSON text. The first is in the field %r. %s"
 _EXTRA_ADVICE: Final = "A schema can give them columns, and so can a larger sample_size in a scan."
 _LIMIT_ADVICE: Final = f"There are too many fields to infer (at most {FIELDS_MAX} in all), so pass a schema."
@@ -69,6 +73,10 @@ class ColumnWarnings:
         """Warns of columns that a database has altered. `change` says how, as in "was added"."""
         for name in sorted(names):
             self.warn(_ALTERED, name, self._topic, change)
+
+    def warn_of_second_snapshot(self) -> None:
+        """Warns that the copy may have rows that the database has deleted."""
+        self.warn(_SECOND_SNAPSHOT, self._topic)
 
     def warn_of_lost_times(self, names: Iterable[str]) -> None:
         """Warns of the columns in which times have become null."""

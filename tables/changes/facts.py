@@ -21,6 +21,7 @@ FACTS: Final = pa.schema(
         "lsn": pa.int64(),  # its position in PostgreSQL's log, if the record has one
         "is_delete": pa.bool_(),
         "is_truncate": pa.bool_(),
+        "begins_snapshot": pa.bool_(),  # the first row of its table in one of Debezium's snapshots
         "has_new_key": pa.bool_(),  # a delete whose row lives on under another key
         "old_key": pa.large_binary(),  # for the record that creates the row again: the id of the key that it had
     }

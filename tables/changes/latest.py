@@ -12,7 +12,7 @@ from ...schemas.schema import InvalidRecordError
 from ..column_warnings import ColumnWarnings
 from ..decoding import OnError
 from .facts import FACTS, last_in_each_partition, overwritten, surviving, warn_of_overwritten
-from .history import history_of, warn_of_changes
+from .history import history_of, warn_of_changes, warn_of_second_snapshot
 from .key_fields import changed_key_problem
 from .placeholders import filled, warn_of_lost
 from .reader import ChangeReader
@@ -50,6 +50,7 @@ class Latest:
         for raw in read_all():
             rows, facts, _ = self._reader.read(raw)
             self._check_keys(raw, rows)
+            warn_of_second_snapshot(facts, self._warnings)
             layouts += self._reader.layouts(raw, facts)
             has_placeholder = self._reader.has_placeholder(rows)
             for move in facts.filter(pc.and_(facts["old_key"].is_valid(), has_placeholder)).to_pylist():

@@ -40,6 +40,7 @@ _PLACEHOLDER_IN_EXTRA: Final = (
 )
 _WITH_ROW: Final = pa.array(["r", "c", "u"])
 _OPERATIONS: Final = pa.array(["r", "c", "u", "d", "t"])
+_SNAPSHOT_STARTS: Final = pa.array(["first", "first_in_data_collection"])
 
 
 class Changes(NamedTuple):
@@ -112,13 +113,16 @@ class ChangeReader:
         values = rows.to_struct_array()
         operations = pa.nulls(len(raw), pa.string())
         lsns = pa.nulls(len(raw), pa.int64())
+        begins_snapshot = pa.repeat(False, len(raw))
         is_marked = pc.coalesce(
             pc.equal(_field(values, _DELETE_MARK, pa.string()), "true"), _field(values, _DELETE_MARK, pa.bool_())
         )
         if self.has_envelopes:
             operations = _field(values, "op", pa.string())
             is_marked = pc.equal(operations, "d")
-            lsns = _field(_struct(values, "source"), "lsn", pa.int64())
+            source = _struct(values, "source")
+            lsns = _field(source, "lsn", pa.int64())
+            begins_snapshot = pc.is_in(_field(source, "snapshot", pa.string()), _SNAPSHOT_STARTS)
             rows = self._with_errors(rows, raw, self._envelope_problems(rows, raw, operations))
         if self._extra is not None:
             extras = self._wanted_extras(rows[self._extra])
@@ -139,6 +143,7 @@ class ChangeReader:
             lsn=lsns,
             is_delete=is_delete,
             is_truncate=is_truncate,
+            begins_snapshot=begins_snapshot,
             has_new_key=pc.and_(ends_row, last_header(raw, _NEW_KEY_HEADER).is_valid()),
             old_key=self._old_keys(raw),
         )

@@ -114,6 +114,30 @@ def test_the_key_of_a_rejected_record_does_not_stop_the_sink(tmp_path: Path) -> 
     assert lake.bad_count == 1
 
 
+def snapshot(marks: dict[int, str]) -> list[Record]:
+    """Returns the rows of a snapshot by their ids. Debezium marks the first and the last one."""
+    return [
+        Record({"before": None, "after": {"id": key}, "source": {"snapshot": mark}, "op": "r"}, {"id": key})
+        for key, mark in marks.items()
+    ]
+
+
+@pytest.mark.parametrize("first", ["first", "first_in_data_collection"])
+def test_a_second_snapshot_in_a_topic_causes_a_warning(
+    copy: Copy, first: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Connect was stopped after two rows, and row 2 was deleted before it began again."""
+    interrupted = snapshot({1: first, 2: "true"})
+    repeated = snapshot({1: first, 3: "true", 4: "last"})
+    assert copy(interrupted, repeated)["id"] == [2, 1, 3, 4]
+    assert caplog.text.count("new topic") == 1
+
+
+def test_one_snapshot_causes_no_warning(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
+    assert copy(snapshot({1: "first", 2: "true"}), snapshot({3: "last", 4: "incremental"}))["id"] == [1, 2, 3, 4]
+    assert not caplog.records
+
+
 def test_other_records_may_mix_their_keys_with_a_warning(copy: Copy, caplog: pytest.LogCaptureFixture) -> None:
     assert copy([Record({"n": 1}, {"id": 1})], [Record({"n": 2}, {"code": 1})])["n"] == [1, 2]
     assert "(code)" in caplog.text
