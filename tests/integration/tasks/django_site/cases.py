@@ -7,7 +7,6 @@ from datetime import timedelta
 
 import pytest
 from checks.tasks import add, hand_on, misbehave
-from django.contrib.auth.models import User
 from django.core import mail
 from django.core.management import CommandError, call_command
 from django.tasks import default_task_backend, signals, task_backends
@@ -17,7 +16,6 @@ from klamm.client import Admin
 from klamm.tasks.django import KlammBackend, run_due_tasks
 from klamm.tasks.django.message import Message
 from klamm.tasks.django.results.models import StoredResult
-from mails.tasks import send
 from outcomes import charge
 
 pytestmark = pytest.mark.django_db
@@ -129,7 +127,7 @@ def test_async_requests_share_the_connection(queue, monkeypatch):
 
 def test_on_commit(queue, has_results, django_capture_on_commit_callbacks):
     with django_capture_on_commit_callbacks(execute=True), open("on_commit.py", encoding="utf-8") as sample:
-        exec(sample.read(), {"User": User, "send": send})
+        exec(sample.read(), {})
         assert queue.progress()["default", 0].lag == 0
     run_due_tasks()
     assert [each.to for each in mail.outbox] == [["ann@example.org"]]
