@@ -100,6 +100,10 @@ def _pause_on_request(table_name: str, request: Path) -> None:
     setattr(SinkTable, "_stage_properties", stage_and_pause)  # noqa: B010
 
 
+def _has_expired_snapshots(table: Any) -> bool:
+    return bool(len(table.snapshots()) < table.metadata.last_sequence_number)
+
+
 class Campaign:
     """`expected` has the rows that each record must give, by topic, partition and offset."""
 
@@ -158,6 +162,8 @@ class Campaign:
         outsider = self._start(topic, in_group=False)
         wait_for(lambda: outsider.pid in self._who_logged("Committed"), timeout_s=_WAIT_S)
         self._wait_for_all_partitions(topic)
+        # So far, the sinks may have committed too rarely for an upkeep to be due.
+        wait_for(lambda: _has_expired_snapshots(self._table(topic)), timeout_s=_WAIT_S)
         for process in (outsider, *members.values()):
             assert process.is_alive(), f"a sink has ended with exit code {process.exitcode}"
             process.terminate()
@@ -249,7 +255,7 @@ class Campaign:
         assert self._read(topic, "_key", "n", "note", "share") == rows
         table, log = self._table(topic), self._log.read_text()
         self._log.rename(self._log.with_stem(topic))
-        assert len(table.snapshots()) < table.metadata.last_sequence_number
+        assert _has_expired_snapshots(table)
         return (
             f"{len(self.expected[topic])} records, {len(bad)} bad, gave {len(rows)} rows in both readers; "
             f"{len(table.snapshots())} of {table.metadata.last_sequence_number} snapshots are left; "
