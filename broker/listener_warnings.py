@@ -31,8 +31,10 @@ def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool
     )
     if not names:
         return None
-    rights = "has the permissions of User:ANONYMOUS" if has_authorizer else "can read, change and delete everything"
-    return f"Open to the network: whoever reaches {' or '.join(names)} needs no login, and {rights}. " + (
+    permissions = (
+        "has the permissions of User:ANONYMOUS" if has_authorizer else "can read, change and delete everything"
+    )
+    return f"Open to the network: whoever reaches {' or '.join(names)} needs no login, and {permissions}. " + (
         "See docs/security/client-logins.md."
     )
 

@@ -111,7 +111,7 @@ def restore(
     keep_records: Annotated[
         bool, typer.Option("--keep-records", help="Give the topics no retention, so that old records stay.")
     ] = False,
-    with_rights: Annotated[
+    with_permissions: Annotated[
         bool,
         typer.Option(
             "--with-permissions",
@@ -195,9 +195,9 @@ def restore(
         if any(bucket_options) or any(node_options) or workers or any(ports):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
         servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
-        _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, servers)
+        _restore_backup(Path(source), topics, keep_records, with_permissions, without_schemas, servers)
         return
-    if topics or keep_records or with_rights or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
+    if topics or keep_records or with_permissions or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
     if sum((lists, check, rehearse, take_over or bool(take_over_for))) > 1:
         fail("choose one of --list, --check, --rehearse and --take-over", code=2)
@@ -263,7 +263,7 @@ def _restore_backup(
     directory: Path,
     topics: list[str] | None,
     keep_records: bool,
-    with_rights: bool,
+    with_permissions: bool,
     without_schemas: bool,
     bootstrap_servers: str | None,
 ) -> None:
@@ -276,7 +276,9 @@ def _restore_backup(
     with client_errors():
         settings = _settings(bootstrap_servers) | {"with_schemas": not without_schemas}
         restored = asyncio.run(
-            bring_back(directory, topics or (), print, keep_records=keep_records, with_rights=with_rights, **settings)
+            bring_back(
+                directory, topics or (), print, keep_records=keep_records, with_permissions=with_permissions, **settings
+            )
         )
     say(
         f"Restored {count_of(restored.records, 'record')} in {count_of(restored.topics, 'topic')}, "
@@ -285,10 +287,10 @@ def _restore_backup(
     )
     if restored.ends:
         say(ends_and_steps(restored.ends))
-    if restored.rights_back:
-        say("\n  ".join(("These permissions were restored:", *restored.rights_back)))
-    if restored.rights_left_out:
-        say("\n  ".join(("These were left out, because they may have been revoked:", *restored.rights_left_out)))
+    if restored.permissions_back:
+        say("\n  ".join(("These permissions were restored:", *restored.permissions_back)))
+    if restored.permissions_left_out:
+        say("\n  ".join(("These were left out, because they may have been revoked:", *restored.permissions_left_out)))
         say("ACLs among them do not protect the restored topics. To restore all, rerun this with --with-permissions.")
     if restored.users:
         say(

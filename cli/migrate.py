@@ -60,9 +60,7 @@ Topics = Annotated[
 Excluded = Annotated[
     list[str] | None, typer.Option("--exclude", metavar="PATTERN", help="Not these topics. Can be repeated.")
 ]
-WithoutRights = Annotated[
-    bool, typer.Option("--without-permissions", "--without-rights", help="Leave out ACLs and quotas.")
-]
+WithoutPermissions = Annotated[bool, typer.Option("--without-permissions", help="Leave out ACLs and quotas.")]
 Tier = Annotated[
     str | None,
     typer.Option(
@@ -82,7 +80,7 @@ def plan(
     from_registry: FromRegistry = None,
     topics: Topics = None,
     excluded: Excluded = None,
-    without_rights: WithoutRights = False,
+    without_permissions: WithoutPermissions = False,
     without_keys: Annotated[
         bool, typer.Option("--without-keys", help="Accept that encryption keys stay in the source's registry.")
     ] = False,
@@ -134,7 +132,7 @@ def copy(
     from_registry: FromRegistry = None,
     topics: Topics = None,
     excluded: Excluded = None,
-    without_rights: WithoutRights = False,
+    without_permissions: WithoutPermissions = False,
     tier: Tier = None,
     once: Annotated[bool, typer.Option("--once", help="End when the copies have all that the source has now.")] = False,
     overwrite: Annotated[
@@ -233,7 +231,7 @@ def verify(
     from_registry: FromRegistry = None,
     topics: Topics = None,
     excluded: Excluded = None,
-    without_rights: WithoutRights = False,
+    without_permissions: WithoutPermissions = False,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
     as_json: Json = False,
@@ -265,7 +263,7 @@ def promote(
     from_config: FromConfig = None,
     from_registry: FromRegistry = None,
     excluded: Excluded = None,
-    without_rights: WithoutRights = False,
+    without_permissions: WithoutPermissions = False,
     quiet_seconds: Annotated[
         float, typer.Option(min=0, help="For how long the topics must have got no record at the source.")
     ] = 10,
@@ -332,7 +330,7 @@ def _migration(context: typer.Context) -> Iterator[Migration]:
     chosen = Selection(given["topics"] or (), given["excluded"] or ())
     tier_bytes = _parse_tier(given.get("tier"))
     with _target(given["bootstrap_servers"]) as target, closing(Source(settings)) as source:
-        yield Migration(source, target, chosen, not given.get("without_rights"), registries, tier_bytes=tier_bytes)
+        yield Migration(source, target, chosen, not given.get("without_permissions"), registries, tier_bytes=tier_bytes)
 
 
 def _parse_tier(text: str | None) -> int | None:

@@ -51,7 +51,7 @@ _NOT_A_MEMBER: Final = frozenset(
         ErrorCode.INCONSISTENT_CLUSTER_ID,  # the consumer had its partitions in a cluster that was replaced
     }
 )
-_MISSING_RIGHT: Final = (
+_MISSING_PERMISSION: Final = (
     GroupAuthorizationFailedError,
     TopicAuthorizationFailedError,
     TransactionalIdAuthorizationFailedError,
@@ -306,7 +306,7 @@ class Transactions:
 def _aborted(failure: BaseException) -> BaseException:
     """Returns the error for a block whose transaction has failed for this reason, and is aborted now."""
     cause = failure.__cause__ or failure
-    if isinstance(cause, _MISSING_RIGHT):  # to repeat the block would not help
+    if isinstance(cause, _MISSING_PERMISSION):  # to repeat the block would not help
         return cause
     # The message of a time-out says that the outcome is unknown. The abort has settled it.
     why = "the brokers did not answer in time" if isinstance(failure, KafkaTimeoutError) else cause

@@ -26,7 +26,7 @@ from ..cluster.problems import Problems
 from ..cluster.records import CONTROLLER_FILE_NAME
 from ..cluster.security.audit_trail import AuditTrail, log_change
 from ..cluster.security.authorization import Authorization
-from ..cluster.security.command_rights import missing_right
+from ..cluster.security.command_permissions import missing_permission
 from ..cluster.security.scram_credential import ScramCredential
 from ..cluster.security.settings_access import name_replaced_settings
 from ..proto.command_pb2 import (
@@ -180,7 +180,7 @@ class ActiveController:
             return self._refused(ErrorCode.INVALID_REQUEST, "request_id must be 16 bytes")
         if not self.is_active:  # its rules of access may be old, or not even loaded: it must not refuse by them
             return self._refused(ErrorCode.NOT_CONTROLLER)
-        missing = missing_right(command, self._machine.image, self._authorization)
+        missing = missing_permission(command, self._machine.image, self._authorization)
         if missing is not None:
             self._trail.denied(missing.question, self._clock.monotonic_ms())
             return self._refused(missing.error, missing.message)

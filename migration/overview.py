@@ -15,7 +15,7 @@ from ..proto.identifiers import TopicPartition
 from .contracts import review_contracts
 from .groups import behind
 from .history_size import history_sizes
-from .rights import acls_of, missing_quotas
+from .permissions import acls_of, missing_quotas
 from .source import Bounds, Source
 from .survey import Migration, Pair, Selection, left_out_settings, schema_problem
 from .target import Target, now_ms
@@ -79,7 +79,7 @@ def plan(migration: Migration, *, without_keys: bool = False) -> Plan:
     planned.problems += contracts.problems
 
     try:
-        _plan_rights(migration, planned)
+        _plan_permissions(migration, planned)
     except (KafkaConfigurationError, ClusterAuthorizationFailedError) as error:
         planned.problems.append(str(error))
     return planned
@@ -163,7 +163,7 @@ def _sizes_of(source: Source, pair: Pair, config: TopicConfig, disk_sizes: _Size
     return size_bytes, replica_bytes
 
 
-def _plan_rights(migration: Migration, planned: Plan) -> None:
+def _plan_permissions(migration: Migration, planned: Plan) -> None:
     """Adds the ACLs, quotas and users that Klamm lacks to the plan."""
     source = migration.source
     theirs, ours = acls_of(migration)
@@ -171,7 +171,7 @@ def _plan_rights(migration: Migration, planned: Plan) -> None:
     if theirs:
         planned.warnings.append("The source has ACLs, so it hides the topics that this user may not describe.")
     planned.quotas = [f"{dict(quota.entity)}: {dict(quota.limits)}" for quota in missing_quotas(migration)]
-    if migration.with_rights and (users := source.patiently(source.users)):
+    if migration.with_permissions and (users := source.patiently(source.users)):
         known = {credential.user for credential in migration.target.admin.describe_user_scram_credentials()}
         planned.users_without_password = sorted(users - known)
 

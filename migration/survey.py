@@ -78,7 +78,7 @@ class Migration:
     source: Source
     target: Target
     topics: Selection
-    with_rights: bool = True
+    with_permissions: bool = True
     registries: tuple[RegistryClient, RegistryClient] | None = None
     tier_bytes: int | None = None  # tier all copies that can be tiered, with this much of a partition on disk
 

@@ -14,7 +14,7 @@ from .cuts import Copies, Cuts
 from .group_settings import follow_group_settings
 from .groups import GroupCopy
 from .ledger import Ledger
-from .rights import follow_acls, follow_quotas
+from .permissions import follow_acls, follow_quotas
 from .survey import Migration, schema_problem
 
 

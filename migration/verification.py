@@ -19,7 +19,7 @@ from .comparison import difference
 from .group_settings import author_warnings, copied_values
 from .groups import behind, source_groups
 from .partition_copy import REFRESH_S
-from .rights import acls_of, differing_quotas, is_frozen
+from .permissions import acls_of, differing_quotas, is_frozen
 from .source import WITHOUT_MEMBERS, Bounds, SourceGroup
 from .survey import Migration, Pair, schema_problem, survey
 from .target import now_ms
@@ -82,7 +82,7 @@ def verify(
     while True:
         verification, ends = _compare_offsets(migration, before)
         _compare_schemas(migration, verification)
-        _compare_rights(migration, before, verification)
+        _compare_permissions(migration, before, verification)
         _compare_group_settings(migration, before, verification)
         if not verification.differences and not _is_complete(before):  # it was created just now, and was not compared
             verification.differences.append("a topic was still being created; run this again")
@@ -241,7 +241,7 @@ def _compare_schemas(migration: Migration, verification: Verification) -> None:
         verification.differences.append(problem)
 
 
-def _compare_rights(migration: Migration, before: Snapshot, verification: Verification) -> None:
+def _compare_permissions(migration: Migration, before: Snapshot, verification: Verification) -> None:
     """Adds the differences of ACLs and quotas."""
     theirs, ours = acls_of(migration)
     promoted = migration.target.promoted_topics()

@@ -53,7 +53,7 @@ GRPC_MESSAGE_BYTES_MAX: Final = 32 * 1024 * 1024
 """The largest gRPC request, and the largest response without a large batch."""
 PARTITIONS_PER_REQUEST_MAX: Final = 10_000
 """The most partitions in one Produce or Fetch over gRPC."""
-RIGHTS_PER_REQUEST_MAX: Final = 1_000
+PERMISSIONS_PER_REQUEST_MAX: Final = 1_000
 """The most permissions that one DescribeRights asks about."""
 ENTRIES_PER_COMMAND_MAX: Final = 10_000
 """Topics, partitions or resources that one command to the controllers may name."""

@@ -226,9 +226,11 @@ class WireReader:
         if client_limit is not None:
             self._elements_max = client_limit()
         if self._elements > self._elements_max:
-            rights = "; that limit grows with the client's permissions" if self._elements_max < ELEMENTS_MAX else ""
+            permissions = (
+                "; that limit grows with the client's permissions" if self._elements_max < ELEMENTS_MAX else ""
+            )
             raise WireError(
-                f"more array elements and tagged fields than one message may have ({self._elements_max}{rights})"
+                f"more array elements and tagged fields than one message may have ({self._elements_max}{permissions})"
             )
 
     def array(self, read: Callable[[], T]) -> tuple[T, ...]:

@@ -22,7 +22,7 @@ from ..proto.errors import (
     SaslAuthenticationFailedError,
     UnsupportedSaslMechanismError,
 )
-from ..proto.identifiers import RIGHTS_PER_REQUEST_MAX
+from ..proto.identifiers import PERMISSIONS_PER_REQUEST_MAX
 
 _ATTEMPT_MS: Final = 2_000
 
@@ -34,7 +34,7 @@ class Caller(NamedTuple):
     host: str
 
 
-class Right(NamedTuple):
+class RequiredPermission(NamedTuple):
     """Something that an ACL can allow."""
 
     operation: Operation
@@ -85,8 +85,8 @@ class Brokers:
     async def close(self) -> None:
         await self._cluster.close()
 
-    async def probe(self, *, with_rights: bool) -> None:
-        """Finds out whether the cluster is secure. If `with_rights` is set, also checks that it reveals the permissions
+    async def probe(self, *, with_permissions: bool) -> None:
+        """Finds out whether the cluster is secure. With `with_permissions`, also checks that it reveals the permissions
         of other users.
 
         :raises KafkaError: it does not answer, or refuses
@@ -95,18 +95,18 @@ class Brokers:
         response = await _ask(self._cluster, DescribeRightsRequest())
         self.needs_login |= response.principal != ANONYMOUS
         self.has_authorizer |= response.has_authorizer
-        if with_rights and self.has_authorizer:
+        if with_permissions and self.has_authorizer:
             await _ask(self._cluster, DescribeRightsRequest(principal=ANONYMOUS))
 
-    async def allowed(self, caller: Caller, rights: Sequence[Right]) -> list[bool]:
+    async def allowed(self, caller: Caller, permissions: Sequence[RequiredPermission]) -> list[bool]:
         """Returns whether the caller has each of the permissions.
 
         :raises KafkaError: the brokers do not say
         """
         verdicts: list[bool] = []
-        for start in range(0, len(rights), RIGHTS_PER_REQUEST_MAX):
+        for start in range(0, len(permissions), PERMISSIONS_PER_REQUEST_MAX):
             request = DescribeRightsRequest(principal=caller.principal, host=caller.host)
-            for operation, resource_type, name in rights[start : start + RIGHTS_PER_REQUEST_MAX]:
+            for operation, resource_type, name in permissions[start : start + PERMISSIONS_PER_REQUEST_MAX]:
                 request.rights.add(operation=operation, resource_type=resource_type, resource_name=name)
             verdicts += (await _ask(self._cluster, request)).allowed
         return verdicts

@@ -36,7 +36,7 @@ from .logins import Logins
 from .metrics import RequestMetrics, store_families
 from .middleware import RequestMiddleware, with_cors, with_readiness
 from .password_file import PasswordFile
-from .rights import ClusterAccess
+from .permissions import ClusterAccess
 from .settings import RegistrySettings
 from .store import Store
 
@@ -159,7 +159,7 @@ class RegistryServer:
         remind_at_s = patient_until_s = time.monotonic() + _PATIENCE_S
         while True:
             try:
-                await self._brokers.probe(with_rights=not self._settings.is_open)
+                await self._brokers.probe(with_permissions=not self._settings.is_open)
                 with _making_long_lived_objects():
                     await self._store.start()
                 return
@@ -183,7 +183,7 @@ class RegistryServer:
             await asyncio.sleep(_PROBE_S)
             problem = None
             try:
-                await self._brokers.probe(with_rights=True)
+                await self._brokers.probe(with_permissions=True)
             except ClusterAuthorizationFailedError:
                 problem = _NO_DESCRIBE
             except KafkaError as error:

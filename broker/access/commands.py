@@ -12,9 +12,9 @@ from typing import Any, Final, NamedTuple
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
-from ...cluster.security.command_rights import missing_right
+from ...cluster.security.command_permissions import missing_permission
 from ...cluster.security.quotas import address_mistake
-from ...cluster.security.settings_access import AUTHORIZATION_FAILED, further_rights, settings_resource
+from ...cluster.security.settings_access import AUTHORIZATION_FAILED, further_permissions, settings_resource
 from ...proto import command_pb2
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
@@ -108,7 +108,7 @@ class ClientCommands:
         A handler whose command can be far larger than its request first asks with an empty one.
         """
         self._sign(command)
-        missing = missing_right(command, self._commands.image(), self._client.authorizer.authorization)
+        missing = missing_permission(command, self._commands.image(), self._client.authorizer.authorization)
         if missing is None:
             return None
         question = missing.question
@@ -188,12 +188,12 @@ class ClientCommands:
     ) -> command_pb2.AlterConfigsOutcome | None:
         if not self._client.may(Operation.ALTER_CONFIGS, *settings_resource(entry.resource_type, entry.resource_name)):
             return _refused_configs(entry)
-        for right in further_rights(entry, image):
-            if not self._client.may(right.operation, right.resource_type, right.name):
+        for permission in further_permissions(entry, image):
+            if not self._client.may(permission.operation, permission.resource_type, permission.name):
                 outcome = _refused_configs(entry)
-                outcome.error_code = AUTHORIZATION_FAILED[right.resource_type]
-                needs = self._client.needs(right.operation, right.resource_type, right.name)
-                outcome.error_message = f"{needs}. {right.refusal}"
+                outcome.error_code = AUTHORIZATION_FAILED[permission.resource_type]
+                needs = self._client.needs(permission.operation, permission.resource_type, permission.name)
+                outcome.error_message = f"{needs}. {permission.refusal}"
                 return outcome
         return None
 

@@ -32,7 +32,7 @@ class ClientStreamsGroups:
 
     def __init__(self, view: ClientView) -> None:
         self._view = view
-        self._client = view.rights
+        self._client = view.permissions
 
     async def heartbeat(self, request: StreamsHeartbeatRequest) -> StreamsHeartbeatResult:
         refusal = self._refusal(Operation.READ, request.group_id)

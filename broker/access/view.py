@@ -85,7 +85,7 @@ class ClientView:
         return throttle_ms
 
     @property
-    def rights(self) -> Client:
+    def permissions(self) -> Client:
         """What the client may do. Callers ask it only where no part below does."""
         return Client(self.client, self.broker.authorizer, self.denials)
 
@@ -99,35 +99,35 @@ class ClientView:
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
         """Returns True if the client may do this; see `Authorizer.allows`."""
-        return self.rights.may(operation, resource_type, name, audited=audited)
+        return self.permissions.may(operation, resource_type, name, audited=audited)
 
     def entries_max(self) -> int:
         """Returns how many entries a request of this client may have.
 
         Ask only for requests with more entries than anybody may send.
         """
-        return entries_max(self.rights, self.broker.image())
+        return entries_max(self.permissions, self.broker.image())
 
     @property
     def commands(self) -> ClientCommands:
-        return ClientCommands(self.broker.admin, self.rights, self.called, self._set_throttle_ms, self.watch)
+        return ClientCommands(self.broker.admin, self.permissions, self.called, self._set_throttle_ms, self.watch)
 
     def _set_throttle_ms(self, pause_ms: int) -> None:
         self.throttle_ms = pause_ms
 
     @property
     def groups(self) -> ClientGroups:
-        return ClientGroups(self.broker.groups, self.rights, self.broker.image, self.watch)
+        return ClientGroups(self.broker.groups, self.permissions, self.broker.image, self.watch)
 
     @property
     def share_offsets(self) -> ClientShareOffsets:
-        return ClientShareOffsets(self.broker.groups, self.rights)
+        return ClientShareOffsets(self.broker.groups, self.permissions)
 
     @property
     def partitions(self) -> ClientPartitions:
         """The same object each time, because it remembers what is allowed."""
         if self._partitions is None:
-            self._partitions = ClientPartitions(self.broker.replica_manager, self.rights, self.watch, self.called)
+            self._partitions = ClientPartitions(self.broker.replica_manager, self.permissions, self.watch, self.called)
         return self._partitions
 
     @property
@@ -138,7 +138,7 @@ class ClientView:
 
     @property
     def transactions(self) -> ClientTransactions:
-        return ClientTransactions(self.broker.transactions, self.broker.marker_writer, self.rights)
+        return ClientTransactions(self.broker.transactions, self.broker.marker_writer, self.permissions)
 
 
 def entries_max(client: Client, image: MetadataImage) -> int:

@@ -28,7 +28,7 @@ class Caller:
         """
         check_topic_name(topic)
         if not self.view.partitions.may_read(topic):
-            raise TopicAuthorizationFailedError(self.view.rights.needs(Operation.READ, ResourceType.TOPIC, topic))
+            raise TopicAuthorizationFailedError(self.view.permissions.needs(Operation.READ, ResourceType.TOPIC, topic))
 
     async def before_fetch(self, max_bytes: int) -> int:
         """Waits while the client is beyond its quota. Returns how much of `max_bytes` to ask for."""

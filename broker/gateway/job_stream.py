@@ -111,7 +111,7 @@ class JobStream:
         )
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
-        self._check_rights()
+        self._check_permissions()
         self._membership = Membership(forwarder.links, groups, self, self._topics)
 
     @property
@@ -247,7 +247,7 @@ class JobStream:
     def _receive(self, request: TakeJobsRequest) -> None:
         if request.take < 0 or len(request.acknowledgements) > RESULTS_MAX:
             raise InvalidRequestError(f"take must be 0 or more, and a request may have {RESULTS_MAX} acknowledgements")
-        self._check_rights()
+        self._check_permissions()
         if request.acknowledgements:
             self._warn_of_drops(request.acknowledgements)
             self._held.acknowledge(request.acknowledgements)
@@ -290,9 +290,9 @@ class JobStream:
 
     def _check_client(self) -> None:
         self.caller.check_login()
-        self._check_rights()
+        self._check_permissions()
 
-    def _check_rights(self) -> None:
+    def _check_permissions(self) -> None:
         """Checks the client's permissions, at each request, delivery and renewal (rule 29).
 
         It is cheap unless the ACLs have changed.
@@ -301,8 +301,10 @@ class JobStream:
         generation = view.broker.authorizer.generation
         if generation == self._allowed_in:
             return
-        if view.rights.group_error(Operation.READ, self.group_id):
-            raise GroupAuthorizationFailedError(view.rights.needs(Operation.READ, ResourceType.GROUP, self.group_id))
+        if view.permissions.group_error(Operation.READ, self.group_id):
+            raise GroupAuthorizationFailedError(
+                view.permissions.needs(Operation.READ, ResourceType.GROUP, self.group_id)
+            )
         for topic in self._topics:
             self.caller.check_readable(topic)
         self._allowed_in = generation

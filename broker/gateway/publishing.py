@@ -50,7 +50,7 @@ def check_publish(caller: Caller, request: PublishRequest) -> None:
     refusal = caller.view.partitions.produce_error(request.topic, None)
     if refusal is not None and refusal.error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         raise TopicAuthorizationFailedError(
-            caller.view.rights.needs(Operation.WRITE, ResourceType.TOPIC, request.topic)
+            caller.view.permissions.needs(Operation.WRITE, ResourceType.TOPIC, request.topic)
         )
     if refusal is not None:
         raise error_for(refusal.error, refusal.message)
@@ -79,7 +79,7 @@ class Publication:
         """
         name = self._request.topic
         if name not in self._forwarder.image().topics and await self._caller.view.commands.create_missing([name]):
-            needs = self._caller.view.rights.needs(Operation.CREATE, ResourceType.TOPIC, name)
+            needs = self._caller.view.permissions.needs(Operation.CREATE, ResourceType.TOPIC, name)
             raise TopicAuthorizationFailedError(f"{needs}, which does not exist")
         topic = await self._forwarder.find_topic(name)
         check_publish(self._caller, self._request)  # again, because a new topic may turn out to be an inbox or a ladder

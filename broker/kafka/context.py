@@ -112,7 +112,7 @@ class RequestContext(ClientView):
     @property
     def shares(self) -> ClientShares:
         if self._shares is None:
-            self._shares = ClientShares(self.broker.share_manager, self.rights, self.partitions, self.broker.image)
+            self._shares = ClientShares(self.broker.share_manager, self.permissions, self.partitions, self.broker.image)
         return self._shares
 
     @property

@@ -152,7 +152,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             id_floor=self._parts.groups.epoch_floor.current(),
         )
         for report in (response.own_problems, response.quorum.problems):
-            hide_topics(report, client.rights.sees_topic)
+            hide_topics(report, client.permissions.sees_topic)
         return response
 
     async def ListPartitionReassignments(
@@ -168,7 +168,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         self, _: broker_pb2.DescribeTrafficRequest, context: Context
     ) -> broker_pb2.DescribeTrafficResponse:
         """Returns the traffic counters of the topics that the client may describe."""
-        sees = self._parts.seen_by(context).rights.sees_topic
+        sees = self._parts.seen_by(context).permissions.sees_topic
         time_slice = TimeSlice()
         partitions = self._parts.replica_manager.partitions
         own = self._image().brokers.get(partitions.broker_id)
@@ -218,7 +218,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         time_slice = TimeSlice()
         response = broker_pb2.AlterReplicaLogDirsResponse()
         for replica in request.replicas:
-            client.rights.log_change(
+            client.permissions.log_change(
                 "move_to_disk_requested", topic=replica.topic, partition=replica.partition, log_dir=replica.log_dir
             )
             response.error_codes.append(
@@ -234,9 +234,9 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         time_slice = TimeSlice()
         response = broker_pb2.DescribeConfigsResponse()
         size_bytes = 0
-        rights = self._parts.seen_by(context).rights
+        permissions = self._parts.seen_by(context).permissions
         for resource in request.resources:
-            described = self._described(image, resource, rights)
+            described = self._described(image, resource, permissions)
             size_bytes += described.ByteSize()
             if size_bytes > GRPC_MESSAGE_BYTES_MAX:
                 await abort(
@@ -264,9 +264,9 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         return response
 
     def _described(
-        self, image: MetadataImage, resource: broker_pb2.ConfigResource, rights: Client
+        self, image: MetadataImage, resource: broker_pb2.ConfigResource, permissions: Client
     ) -> broker_pb2.ConfigsDescription:
-        error = rights.settings_error(resource.resource_type, resource.resource_name)
+        error = permissions.settings_error(resource.resource_type, resource.resource_name)
         if error:
             return broker_pb2.ConfigsDescription(
                 resource_type=resource.resource_type,

@@ -46,7 +46,7 @@ class ClientListingCalls:
 
         Needs Describe on the cluster. If there are too many connections, it lists the most recently active ones.
         """
-        if not self._parts.seen_by(context).rights.may(Operation.DESCRIBE, ResourceType.CLUSTER):
+        if not self._parts.seen_by(context).permissions.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         wanted = request.client_id_part[: NAME_LENGTH_MAX + 1].lower()
         connections = [
@@ -71,7 +71,7 @@ class ClientListingCalls:
 
         Needs Describe on the cluster. Leaves out warnings with a topic or group that the client may not see.
         """
-        client = self._parts.seen_by(context).rights
+        client = self._parts.seen_by(context).permissions
         if not client.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
         response = ListClientWarningsResponse()

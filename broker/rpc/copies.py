@@ -51,7 +51,7 @@ class CopyCalls(AdminCalls):
             await abort(context, ErrorCode.INVALID_REQUEST, "the request lacks the id of the topic")
         wanted = CopyAppend(name, topic_id, request.expected_end, batches, request.start_offset, request.keep_records)
         offsets = {"end_offset": request.expected_end, "start_offset": request.start_offset}
-        audit = partial(client.rights.log_change, "copying_requested", **name._asdict(), **offsets)
+        audit = partial(client.permissions.log_change, "copying_requested", **name._asdict(), **offsets)
         try:
             end_offset = await append_copy(self._parts.replica_manager, wanted, limit_wait(request.timeout_ms), audit)
         except KafkaError as error:

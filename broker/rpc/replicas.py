@@ -71,7 +71,9 @@ class ReplicaCalls(AdminCalls):
     ) -> broker_pb2.DropSetAsideResponse:
         folders = await self._set_aside_folders(context, Operation.ALTER)
         name = await self._allowed(context, request.reference, Operation.DELETE)
-        self._parts.seen_by(context).rights.log_change("dropping_requested", **name._asdict(), id=request.reference.id)
+        self._parts.seen_by(context).permissions.log_change(
+            "dropping_requested", **name._asdict(), id=request.reference.id
+        )
         try:
             await folders.drop(name, request.reference.id)
         except KafkaError as error:
@@ -89,7 +91,7 @@ class ReplicaCalls(AdminCalls):
         client = self._parts.seen_by(context)
         if not client.allows(operation, ResourceType.TOPIC, reference.topic):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            await abort(context, error, client.rights.needs(operation, ResourceType.TOPIC, reference.topic))
+            await abort(context, error, client.permissions.needs(operation, ResourceType.TOPIC, reference.topic))
         return TopicPartition(reference.topic, reference.partition)
 
     async def DeleteRecords(self, request: DeleteRecordsRequest, context: Context) -> DeleteRecordsResponse:
@@ -118,7 +120,7 @@ class ReplicaCalls(AdminCalls):
         """
         client = self._parts.seen_by(context)
         if not client.allows(Operation.READ, ResourceType.TOPIC, request.topic):
-            message = client.rights.needs(Operation.READ, ResourceType.TOPIC, request.topic)
+            message = client.permissions.needs(Operation.READ, ResourceType.TOPIC, request.topic)
             return DigestReplicaResponse(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, error_message=message)
         throttle = client.throttle
         if throttle is not None:
@@ -133,12 +135,12 @@ class ReplicaCalls(AdminCalls):
         client = self._parts.seen_by(context)
         if not client.allows(Operation.DELETE, ResourceType.TOPIC, request.topic):
             error = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            await abort(context, error, client.rights.needs(Operation.DELETE, ResourceType.TOPIC, request.topic))
+            await abort(context, error, client.permissions.needs(Operation.DELETE, ResourceType.TOPIC, request.topic))
         partitions = self._parts.replica_manager.partitions
         leading = partitions.leading(request.topic, None, request.partition, None)
         if isinstance(leading, ErrorCode):
             await abort(context, leading, leading.message)
-        client.rights.log_change("giving_up_requested", topic=request.topic, partition=request.partition)
+        client.permissions.log_change("giving_up_requested", topic=request.topic, partition=request.partition)
         try:
             given_up = await partitions.repairs.give_up(leading[0], force=request.force)
         except KafkaError as failure:

@@ -14,7 +14,7 @@ from ...proto import broker_pb2, security_pb2
 from ...proto.broker_pb2 import DescribeRightsRequest, DescribeRightsResponse
 from ...proto.command_pb2 import AlterScramCredentialsCommand, Command, ReplaceSecretCommand
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import RIGHTS_PER_REQUEST_MAX
+from ...proto.identifiers import PERMISSIONS_PER_REQUEST_MAX
 from ..security.identity import ClientIdentity, identify
 from ..security.sasl.exchange import LoginError
 from .admin import AdminCalls, passed_on
@@ -37,7 +37,7 @@ class SecurityCalls(AdminCalls):
         self, request: broker_pb2.DescribeAclsRequest, context: Context
     ) -> broker_pb2.DescribeAclsResponse:
         client = self._parts.seen_by(context)
-        if client.rights.is_free:
+        if client.permissions.is_free:
             await abort(context, ErrorCode.SECURITY_DISABLED)
         if not client.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
@@ -130,10 +130,10 @@ class SecurityCalls(AdminCalls):
         authorizer = self._parts.authorizer
         if request.ListFields() and not caller.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
             await abort_without(context, Operation.DESCRIBE)
-        await check_count(context, request.rights, RIGHTS_PER_REQUEST_MAX, "permissions")
+        await check_count(context, request.rights, PERMISSIONS_PER_REQUEST_MAX, "permissions")
         try:
             client = self._client_in(request) or caller.client
-            allowed = [authorizer.would_allow(client, *_right(right)) for right in request.rights]
+            allowed = [authorizer.would_allow(client, *_permission(permission)) for permission in request.rights]
         except (ValueError, LoginError) as error:
             await abort(context, ErrorCode.INVALID_REQUEST, str(error))
         return DescribeRightsResponse(principal=client.principal, allowed=allowed, has_authorizer=authorizer.enabled)
@@ -173,12 +173,12 @@ def _derived(upsertion: broker_pb2.UserScramCredentialUpsertion) -> security_pb2
     ).to_message()
 
 
-def _right(right: DescribeRightsRequest.Right) -> tuple[Operation, ResourceType, str | None]:
+def _permission(permission: DescribeRightsRequest.Right) -> tuple[Operation, ResourceType, str | None]:
     """Decodes a permission that a client asks about.
 
     :raises ValueError: an unknown number, or a name that is too long
     """
-    if len(right.resource_name) > _NAME_LENGTH_MAX:
+    if len(permission.resource_name) > _NAME_LENGTH_MAX:
         raise ValueError(f"the name of a resource may have at most {_NAME_LENGTH_MAX} characters")
-    name = right.resource_name if right.HasField("resource_name") else None
-    return Operation(right.operation), ResourceType(right.resource_type), name
+    name = permission.resource_name if permission.HasField("resource_name") else None
+    return Operation(permission.operation), ResourceType(permission.resource_type), name

@@ -105,13 +105,13 @@ def _transaction_of(request: broker_pb2.ProduceRequest) -> ProducerTransaction |
 def _produce_error_text(client: ClientView, error: ErrorCode, topic: str, transactional_id: str) -> str:
     """Returns the message of an error, which names the missing permission if it is a refusal."""
     if error is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-        return client.rights.needs(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id)
+        return client.permissions.needs(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id)
     if error is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return error.message
     # An inbox takes the permission on its topic. Going by the name does not reveal whether either exists.
     target = topic.removesuffix(INBOX_SUFFIX)
     may_write_target = client.allows(Operation.WRITE, ResourceType.TOPIC, target, audited=False)
-    return client.rights.needs(Operation.WRITE, ResourceType.TOPIC, topic if may_write_target else target)
+    return client.permissions.needs(Operation.WRITE, ResourceType.TOPIC, topic if may_write_target else target)
 
 
 def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int, positions: FetchPositions | None) -> ReplicaFetch:
@@ -437,8 +437,8 @@ class BrokerService(
             self._add_response(response, partition, outcome)
             if outcome is NOT_READABLE and positions is not None and refusals < DENIALS_MAX:  # see `refusals.py`
                 refusals += 1
-                missing_right = client.rights.needs(Operation.READ, ResourceType.TOPIC, partition.topic)
-                response.partitions[-1].error_message = missing_right
+                missing_permission = client.permissions.needs(Operation.READ, ResourceType.TOPIC, partition.topic)
+                response.partitions[-1].error_message = missing_permission
         return response
 
     def hold_response(self, context: Context, peer: str, size_bytes: int) -> None:
@@ -557,15 +557,15 @@ class BrokerService(
         client = self._parts.seen_by(context)
         if request.all_topics:
             image = self._image()
-            if client.rights.is_free:
+            if client.permissions.is_free:
                 return await self._descriptions.describe(image, None)
-            visible = client.rights.topics(Operation.DESCRIBE, image.topics, audited=False)
+            visible = client.permissions.topics(Operation.DESCRIBE, image.topics, audited=False)
             return await self._descriptions.describe(image, sorted(visible))
         await check_count(context, request.topics, NAMES_PER_REQUEST_MAX, "topics")
         names = list(dict.fromkeys(request.topics))
         hidden: AbstractSet[str] = frozenset()
-        if not client.rights.is_free:
-            hidden = frozenset(names) - client.rights.topics(Operation.DESCRIBE, names)
+        if not client.permissions.is_free:
+            hidden = frozenset(names) - client.permissions.topics(Operation.DESCRIBE, names)
         if request.allow_auto_topic_creation:
             hidden |= await client.commands.create_missing(name for name in names if name not in hidden)
         response = await self._descriptions.describe(self._image(), [name for name in names if name not in hidden])

@@ -166,7 +166,9 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         client = self._parts.seen_by(context)
         if not wanted:  # all with an open transaction, but for topics that the client may not know of
             wanted = self._parts.replica_manager.with_open_transactions()
-            readable = client.rights.topics(Operation.READ, (partition.topic for partition in wanted), audited=False)
+            readable = client.permissions.topics(
+                Operation.READ, (partition.topic for partition in wanted), audited=False
+            )
             wanted = [partition for partition in wanted if partition.topic in readable]
         for topic_partition in wanted:
             described = await _producers_of(client.partitions, topic_partition, open_only=not request.partitions)

@@ -29,7 +29,7 @@ AUTHORIZATION_FAILED: Final = {
 }
 
 
-class FurtherRight(NamedTuple):
+class FurtherPermission(NamedTuple):
     """A permission, and the message for a client that lacks it."""
 
     operation: Operation
@@ -52,7 +52,7 @@ def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceTyp
     return ResourceType.CLUSTER, CLUSTER_NAME
 
 
-def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iterator[FurtherRight]:
+def further_permissions(resource: AlterConfigsResource, image: MetadataImage) -> Iterator[FurtherPermission]:
     """Yields the permissions that a change of settings needs besides AlterConfigs, because it does more than that
     permission names.
 
@@ -64,30 +64,30 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
     if kind == CONFIG_RESOURCE_BROKER:
         replaced = image.configs.get((kind, resource.resource_name), {}) if resource.replace else {}
         if any(map(is_of_security, (*names, *replaced))):  # a deleted one brings back the logins of the file
-            yield FurtherRight(*on_cluster, "To change settings of TLS or SASL, you need Alter on the cluster")
+            yield FurtherPermission(*on_cluster, "To change settings of TLS or SASL, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_BROKER_LOGGER and audit_trail.logger.name in names:
-        yield FurtherRight(*on_cluster, "To change the level of the audit trail, you need Alter on the cluster")
+        yield FurtherPermission(*on_cluster, "To change the level of the audit trail, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_TOPIC:
         if any(config.name == BINDING and config.value for config in resource.configs):
             refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
-            yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
+            yield FurtherPermission(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
         # Sinks, schema ids and the epochs of all groups follow this note. Some tools send back all settings unchanged.
         restores = image.topic_overrides(resource.resource_name).get(RESTORES, "")
         for config in resource.configs:
             new_value = "" if config.operation == ALTER_CONFIG_DELETE else config.value
             if config.name == RESTORES and new_value != restores:
-                yield FurtherRight(*on_cluster, f"To change {RESTORES}, you need Alter on the cluster")
+                yield FurtherPermission(*on_cluster, f"To change {RESTORES}, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
             if names_author(resource, config):
-                yield FurtherRight(*on_cluster, "To name the author of a setting, you need Alter on the cluster")
+                yield FurtherPermission(*on_cluster, "To name the author of a setting, you need Alter on the cluster")
             if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
                 refusal = "To name a dead-letter topic, you need Write on it"
-                yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)
+                yield FurtherPermission(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)
             elif config.name == QUEUE_TOPICS and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
                 refusal = f"To list a topic in {QUEUE_TOPICS}, you need Write on it"
                 for topic in queue_topics(resource.resource_name, config.value):
-                    yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, topic, refusal)
+                    yield FurtherPermission(Operation.WRITE, ResourceType.TOPIC, topic, refusal)
 
 
 def names_author(resource: AlterConfigsResource, config: AlterableConfig) -> bool:
@@ -97,7 +97,7 @@ def names_author(resource: AlterConfigsResource, config: AlterableConfig) -> boo
 
 
 def name_replaced_settings(command: Command, image: MetadataImage) -> None:
-    """Changes a replacement of a broker's settings into deletions of those that `further_rights` has seen in `image`.
+    """Changes a replacement of a broker's settings into deletions of those that `further_permissions` saw in `image`.
 
     Otherwise it would also remove settings of TLS or SASL that are committed between that check and its own turn.
     """

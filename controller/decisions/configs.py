@@ -169,7 +169,7 @@ def _changes(
         copied_author = wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:
             encoded = author.encode() if author.principal else ""
-            if copied_author is not None:  # `further_rights` has asked for Alter on the cluster
+            if copied_author is not None:  # `further_permissions` has asked for Alter on the cluster
                 encoded = copied_author
             wanted[author_key] = encoded if encoded and has_author(name, wanted[name]) else None
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:

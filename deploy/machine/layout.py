@@ -280,7 +280,7 @@ class ClusterLayout:
             config["listeners"] = f"CONTROLLER://{node.address}"
             config["metadata.log.dir"] = str(node.data_folder)
             if self.is_secure:
-                config.update(security_files.RIGHTS)
+                config.update(security_files.PERMISSIONS)
             config.update(self.controller_config)
         else:
             config["controller.quorum.bootstrap.servers"] = ",".join(self.controller_addresses)

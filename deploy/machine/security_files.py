@@ -36,7 +36,7 @@ _PASSWORD: Final = "password"
 _PASSWORD_BYTES: Final = 18
 _HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
-RIGHTS: Final[Mapping[str, str]] = {
+PERMISSIONS: Final[Mapping[str, str]] = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": f"User:{ADMIN}",
 }
@@ -49,7 +49,7 @@ def broker_config(folder: Path) -> dict[str, str]:
         "listener.security.protocol.map": "GRPC:SASL_SSL,KAFKA:SASL_SSL",
         "ssl.keystore.location": str(folder / _FOLDER / _BROKERS),
         "sasl.enabled.mechanisms": ",".join((*MECHANISMS, "PLAIN")),
-        **RIGHTS,
+        **PERMISSIONS,
     }
 
 

@@ -1,4 +1,4 @@
-"""Gives a user of a secure cluster the rights that docs/reference/permissions.md lists for it."""
+"""Gives a user of a secure cluster the permissions that docs/reference/permissions.md lists for it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from klamm.deploy.machine.client_settings import settings_path
 
 
 def grant_documented(cluster: LocalCluster, user: str) -> None:
-    """Adds the user, with every right that the page gives it and no other."""
+    """Adds the user, with every permission that the page gives it and no other."""
     [commands] = [each for each in (sample("acls-streams"), sample("acls-connect")) if f"User:{user} " in each]
     environment = {
         "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers,

@@ -1,6 +1,6 @@
 """Kafka Connect with exactly-once sources: a worker copies a file to a topic, and the topic to another file.
 
-It logs in over TLS, and has only the rights that docs/reference/permissions.md lists.
+It logs in over TLS, and has only the permissions that docs/reference/permissions.md lists.
 tests/README.md says how to run this.
 `make test-all` does not, because each start of a worker takes ten seconds of processor time.
 """

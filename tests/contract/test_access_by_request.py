@@ -1,5 +1,5 @@
 """docs/reference/access-by-request.md shows what really comes back to every request, with and without a login and
-rights.
+permissions.
 
 `test_beside_apache_kafka.py` compares the responses of Apache Kafka with those on the page.
 """

@@ -1,7 +1,7 @@
 """Kafka Streams with `exactly_once_v2`: all features of transactions (KIP-98, KIP-447, KIP-890) in one program.
 
 It reads, counts and writes through an internal topic and a changelog, and commits its offsets in the same transactions.
-It logs in over TLS, and has only the rights that docs/reference/permissions.md lists.
+It logs in over TLS, and has only the permissions that docs/reference/permissions.md lists.
 It runs with the classic protocol, and
 as a streams group (KIP-1071).
 """

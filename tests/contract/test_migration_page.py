@@ -22,7 +22,7 @@ from klamm.transport.tls.authority import CertificateAuthority
 
 pytestmark = [pytest.mark.job("java"), pytest.mark.timeout(600)]
 
-RIGHTS = (
+PERMISSIONS = (
     "--operation Read --operation DescribeConfigs --topic *",
     "--operation Describe --operation DescribeConfigs --group * --cluster",
     "--operation Describe --transactional-id *",
@@ -64,8 +64,8 @@ def test_the_page(tmp_path: Path) -> None:
             f"SCRAM-SHA-512=[password={password}]",
         )
         tools.run("kafka-configs", *at, "--alter", "--user", "app", "--add-config", "producer_byte_rate=5000000")
-        for rights in RIGHTS:
-            tools.run("kafka-acls", *at, "--add", "--allow-principal", "User:migration", *rights.split())
+        for permissions in PERMISSIONS:
+            tools.run("kafka-acls", *at, "--add", "--allow-principal", "User:migration", *permissions.split())
         tools.run(
             "kafka-acls",
             *at,

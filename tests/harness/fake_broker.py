@@ -179,7 +179,7 @@ class FakeCluster:
         self.cluster_id = "fake-cluster"
         self.brokers = [FakeBroker(self, broker_id) for broker_id in range(brokers)]
         self.topics: dict[str, tuple[uuid.UUID, list[FakePartition]]] = {}
-        self.hidden_topics: set[str] = set()  # the client has no right to know of them
+        self.hidden_topics: set[str] = set()  # the client has no permission to know of them
         self.faults: list[ProduceFault] = []
         self.fetch_faults: list[tuple[ErrorCode, int]] = []
         self.metadata_offset = 1

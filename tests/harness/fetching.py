@@ -1,4 +1,4 @@
-"""Fetches from a broker's replicas without a listener, and so without rights or quotas."""
+"""Fetches from a broker's replicas without a listener, and so without permissions or quotas."""
 
 from __future__ import annotations
 

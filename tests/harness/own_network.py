@@ -21,7 +21,7 @@ def ran_in_own_network(request: pytest.FixtureRequest) -> bool:
         return False
     has_tools = shutil.which("unshare") and shutil.which("ip")
     if not has_tools or subprocess.run([*_UNSHARE, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("needs iproute2, and the right to create namespaces")
+        pytest.skip("needs iproute2, and the permission to create namespaces")
     folder = request.getfixturevalue("tmp_path_factory").mktemp("inside")
     inside = subprocess.run(
         [*_UNSHARE, sys.executable, "-m", "pytest", "-q", f"--basetemp={folder}", request.node.nodeid],

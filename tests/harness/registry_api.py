@@ -13,7 +13,7 @@ from harness.virtual_loop import VirtualLoop
 from klamm.registry.access import ALLOW_ALL, CALLER, Access, Action
 from klamm.registry.app import create_app
 from klamm.registry.brokers import Caller
-from klamm.registry.rights import rights_for
+from klamm.registry.permissions import permissions_for
 from klamm.registry.store import Store
 from klamm.schemas.formats import format_of
 from klamm.schemas.schema import Difference, Direction, Forms, Schema
@@ -40,7 +40,7 @@ class InlineParser:
 
 
 class User:
-    """The `Access` of a user who has logged in, and has all rights on some topics. An operator has every right."""
+    """The `Access` of a user who has logged in, and has all permissions on some topics. An operator may do anything."""
 
     def __init__(self, name: str, *topics: str, is_operator: bool = False) -> None:
         self.principal, self._names, self._is_operator = f"User:{name}", {*topics, None}, is_operator
@@ -48,7 +48,11 @@ class User:
     async def allowed(self, scope: Any, action: Action, subjects: Collection[str | None]) -> Collection[str | None]:
         if self._is_operator:
             return subjects
-        return [each for each in subjects if any(right.name in self._names for right in rights_for(action, each))]
+        return [
+            each
+            for each in subjects
+            if any(permission.name in self._names for permission in permissions_for(action, each))
+        ]
 
 
 class RegistryApi:

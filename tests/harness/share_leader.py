@@ -25,7 +25,7 @@ from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
 from klamm.cluster.group_settings import Author, GroupSettings
 from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_rights import missing_right
+from klamm.cluster.security.command_permissions import missing_permission
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerId, TopicIdPartition
@@ -123,7 +123,7 @@ class ShareLeader:
         if command.create_topics.validate_only:
             self.settings = replace(self.settings, **self.unseen_settings)
             return CommandResponse()
-        if missing := missing_right(command, self.broker.cluster.image, Authorization(True)):
+        if missing := missing_permission(command, self.broker.cluster.image, Authorization(True)):
             return CommandResponse(error_code=missing.error)
         (topic,) = command.create_topics.topics
         created = self.broker.cluster.create_topic(topic.name, 1, 1, **topic.configs)

@@ -37,7 +37,7 @@ def plain_cluster() -> Iterator[LocalCluster]:
 
 @pytest.fixture(scope="session")
 def secure_cluster() -> Iterator[LocalCluster]:
-    """Like `plain_cluster`, but clients need TLS, a login and rights."""
+    """Like `plain_cluster`, but clients need TLS, a login and permissions."""
     from klamm.testing import LocalCluster
 
     with LocalCluster(3, 3, secure=True) as cluster:
@@ -45,7 +45,7 @@ def secure_cluster() -> Iterator[LocalCluster]:
 
 
 def new_secure_node() -> LocalCluster:
-    """Returns the smallest cluster with TLS, logins and rights."""
+    """Returns the smallest cluster with TLS, logins and permissions."""
     from klamm.testing import LocalCluster
 
     settings = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
@@ -54,7 +54,7 @@ def new_secure_node() -> LocalCluster:
 
 @pytest.fixture(scope="session")
 def secure_node() -> Iterator[LocalCluster]:
-    """The cluster for the tests of least rights, whose topics have the names that the access guide uses."""
+    """The cluster for the tests of least permissions, whose topics have the names that the access guide uses."""
     with new_secure_node() as cluster:
         yield cluster
 

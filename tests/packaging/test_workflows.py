@@ -24,7 +24,7 @@ def test_every_action_is_pinned_to_a_commit() -> None:
     assert used and [each for each in used if not re.fullmatch(r"\./\S+|\S+@[0-9a-f]{40}", each)] == []
 
 
-def test_jobs_that_only_test_have_no_outputs_and_no_rights() -> None:
+def test_jobs_that_only_test_have_no_outputs_and_no_permissions() -> None:
     assert RELEASE["permissions"] == {"contents": "read"}
     for name in ONLY_TEST:
         assert RELEASE["jobs"][name].keys().isdisjoint({"outputs", "permissions", "environment", "secrets"})

@@ -1,4 +1,4 @@
-"""Rights that are taken away from clients and given back while they write and read.
+"""Permissions that are taken away from clients and given back while they write and read.
 
 The clients of a simulated cluster do not log in, but each has its own address, which rules of access can name. In a run
 with an authorizer (`schedule.py`), everybody may do everything until a rule takes a right away.
@@ -30,11 +30,11 @@ _LOOK_S: Final = 0.25
 
 
 def forbid(world: ClusterWorld, random: Random) -> None:
-    """Takes the right to write to a topic, or to read it, away from one client or from all."""
+    """Takes the permission to write to a topic, or to read it, away from one client or from all."""
     topic, operation = random.choice(_TOPICS), random.choice(_OPERATIONS)
     hosts = [client.host for client in world.clients()]
     host = random.choice(hosts) if hosts and random.random() < 0.3 else ANYTHING
-    # Without the first entry, a rule about one client would take all rights away from all others.
+    # Without the first entry, a rule about one client would take all permissions away from all others.
     entries = [
         _entry(topic, ANYTHING, Operation.ALL, Permission.ALLOW),
         _entry(topic, host, operation, Permission.DENY),
@@ -43,12 +43,12 @@ def forbid(world: ClusterWorld, random: Random) -> None:
 
 
 def permit(world: ClusterWorld, _: Random) -> None:
-    """Gives all rights back."""
+    """Gives all permissions back."""
     operate(world, "permit", lambda admin: admin.delete_acls([DENIALS]))
 
 
 async def keep_permitting(world: ClusterWorld) -> None:
-    """Gives all rights back until it is cancelled: earlier commands that take some away may still be on their way."""
+    """Gives all permissions back until it is cancelled: earlier commands that revoke some may still be on their way."""
     while True:
         images = [node.server._machine.image for node in world.controllers.values() if node.server is not None]
         if any(DENIALS.matches(entry) for image in images for entry in image.access_rules.entries):

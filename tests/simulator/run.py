@@ -73,7 +73,7 @@ class Run:
         world.controller_settings |= plan.controller_settings
         if plan.has_bucket:
             world.bucket.misbehave()
-        if plan.has_rights:
+        if plan.has_permissions:
             self.oracles.watch_access()
         if plan.has_damage:
             self.oracles.watch_damage()
@@ -103,7 +103,7 @@ class Run:
         if plan.has_damage:
             operator.heal()
         await heal(world)
-        if plan.has_rights:
+        if plan.has_permissions:
             undoing.append(world.loop.create_task(keep_permitting(world)))
         if plan.has_throttles:
             undoing.append(world.loop.create_task(keep_unthrottling(world)))

@@ -116,15 +116,15 @@ AUTHORIZER: Final[Mapping[str, str]] = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",  # nobody logs in
 }
-"""Settings of brokers and controllers in runs in which rights change."""
+"""Settings of brokers and controllers in runs in which permissions change."""
 DELETING: Final = 0.3
 """The share of runs with deletions of records. These have their own random numbers, so other runs did not change when
 deletions were added.
 """
 FULL: Final = 0.15
 """The share of runs in which all disks are full at the same time, drawn independently like the deletions."""
-RIGHTS: Final = 0.2
-"""The share of runs with an authorizer, in which rights are taken away and given back, also drawn independently."""
+PERMISSIONS: Final = 0.2
+"""The share of runs with an authorizer, in which permissions are revoked and restored, also drawn independently."""
 THROTTLED: Final = 0.15
 """The share of runs in which replicas are copied with a throttle, also drawn independently."""
 HANDING_OVER: Final = 0.2
@@ -187,7 +187,7 @@ class Plan:
     """What each message between two nodes takes in addition. This is no fault: the bounds on progress hold."""
 
     @property
-    def has_rights(self) -> bool:
+    def has_permissions(self) -> bool:
         """True if the brokers ask what each client may do."""
         return AUTHORIZER.items() <= self.broker_settings.items()
 
@@ -237,10 +237,10 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         faults.append(Fault(begin_ms, "disks_full", full.getrandbits(32)))
         faults.append(Fault(begin_ms + full.choice((500, 2_000)), "disk_heals", 0))
         faults.sort(key=lambda fault: fault.at_ms)
-    rights = Random(f"{seed} rights")
-    has_rights = not prefer and rights.random() < RIGHTS
-    if has_rights:
-        faults += _changes_of_rights(rights, at_ms)
+    permissions = Random(f"{seed} rights")  # another text would change the run of every seed
+    has_permissions = not prefer and permissions.random() < PERMISSIONS
+    if has_permissions:
+        faults += _changes_of_permissions(permissions, at_ms)
         faults.sort(key=lambda fault: fault.at_ms)
     throttles = Random(f"{seed} throttles")
     if not prefer and throttles.random() < THROTTLED:
@@ -259,8 +259,8 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         delays_ms=random.choice(((0.2, 0.2, 0.5, 1.0), (0.2, 0.5, 5.0), (0.2, 1.0, 30.0), (1.0, 20.0, 100.0))),
         faults=tuple(faults),
         workload=random.getrandbits(32),
-        broker_settings=_drawn(random, BROKER_SETTINGS) | (AUTHORIZER if has_rights else {}),
-        controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_rights else {}),
+        broker_settings=_drawn(random, BROKER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
+        controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
     )
 
 
@@ -342,8 +342,8 @@ def _drawn(random: Random, settings: Mapping[str, tuple[str, ...]]) -> dict[str,
     return {key: random.choice(values) for key, values in settings.items()}
 
 
-def _changes_of_rights(random: Random, end_ms: int) -> Iterator[Fault]:
-    """Each right that is taken away is given back some time later, often after others were taken away, too."""
+def _changes_of_permissions(random: Random, end_ms: int) -> Iterator[Fault]:
+    """Each permission that is taken away is given back some time later, often after others were taken away, too."""
     for _ in range(random.choice((1, 2, 3))):
         begin_ms = random.randrange(end_ms + 1)
         yield Fault(begin_ms, "forbid", random.getrandbits(32))

@@ -83,7 +83,7 @@ def test_a_committed_transaction_is_read_and_an_aborted_one_is_not(settings: dic
     assert b"aborted" in read(topic, 3, settings, isolation_level="read_uncommitted")
 
 
-def test_a_client_needs_its_password_and_a_right(cluster: LocalCluster, topic: str) -> None:
+def test_a_client_needs_its_password_and_a_permission(cluster: LocalCluster, topic: str) -> None:
     as_app = cluster.client_settings("klamm")
     with pytest.raises(SaslAuthenticationFailedError):
         write(topic, [b"refused"], as_app | {"sasl_plain_password": "wrong"})

@@ -29,7 +29,7 @@ class TopicFollower:
         self._names: frozenset[str] | None = None  # the topic names that the expressions were last matched with
         self._hidden: dict[SeesTopic, frozenset[str]] = {}  # those of them that a client may not know of
         self._askers: dict[str, SeesTopic] = {}  # by expression: whose permissions count for it
-        self._are_rights_checked = False  # as the last request has shown
+        self._are_permissions_checked = False  # as the last request has shown
         self._regexes: dict[str, TopicRegex] = {}
         self._seconds_left = 0.0  # for all expressions of one change together
 
@@ -47,7 +47,7 @@ class TopicFollower:
         :param loaded: the expression that the member has already. It does not send it again to a new coordinator,
             which so far keeps to what the one before has found.
         """
-        self._are_rights_checked = sees_topic is not None
+        self._are_permissions_checked = sees_topic is not None
         if not pattern and sees_topic is not None and loaded not in self._askers:
             pattern = loaded
         if pattern and self._askers.get(pattern) != sees_topic:
@@ -84,7 +84,7 @@ class TopicFollower:
             visible = names or frozenset()
             asker = self._askers.get(pattern)
             before = change.regexes.get(pattern)
-            if asker is None and before is not None and self._are_rights_checked:
+            if asker is None and before is not None and self._are_permissions_checked:
                 return before
             return self._resolve(change, pattern, visible if asker is None else visible - hidden[asker])
 

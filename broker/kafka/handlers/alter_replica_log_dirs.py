@@ -30,7 +30,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         for number, path in paths.items():
             error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
             if allowed:
-                context.rights.log_change("move_to_disk_requested", topic=topic, partition=number, log_dir=path)
+                context.permissions.log_change("move_to_disk_requested", topic=topic, partition=number, log_dir=path)
                 error = context.broker.log_dirs.move(TopicPartition(topic, number), path)
                 await time_slice.pause()
             partitions.append(schema.AlterReplicaLogDirPartitionResult(partition_index=number, error_code=error))

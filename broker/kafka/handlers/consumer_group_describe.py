@@ -34,7 +34,7 @@ def _group(group: DescribedConsumerGroup, asked: bool, context: RequestContext) 
     exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
     if asked and exists:
-        operations = operations_of(context.rights, ResourceType.GROUP, group.group_id)
+        operations = operations_of(context.permissions, ResourceType.GROUP, group.group_id)
     return context.schema.DescribedGroup(
         error_code=group.error,
         error_message=group.message or None,

@@ -51,7 +51,7 @@ def handle(request: Any, context: RequestContext) -> Any:
             )
             for broker_id, endpoint in sorted(shown.items())
         ),
-        cluster_authorized_operations=operations_of(context.rights, ResourceType.CLUSTER) if asked else NOT_ASKED,
+        cluster_authorized_operations=operations_of(context.permissions, ResourceType.CLUSTER) if asked else NOT_ASKED,
     )
 
 

@@ -43,11 +43,11 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     head.count(len(wanted))
     parts = [head.getvalue()]
     size_bytes = 0
-    rights = context.rights
+    permissions = context.permissions
     results = _Results(request, context)
     time_slice = TimeSlice()
     for kind, name, keys in wanted:
-        if refusal := rights.settings_error(kind, name):
+        if refusal := permissions.settings_error(kind, name):
             part = results.refused(kind, name, refusal, refusal.message)
         elif size_bytes < RESPONSE_BYTES_MAX:
             part = results.describe(kind, name, keys)

@@ -61,7 +61,7 @@ def _group(group: DescribedGroup, asked: bool, context: RequestContext) -> Any:
             )
             for member in group.members
         ),
-        authorized_operations=operations_of(context.rights, ResourceType.GROUP, group.group_id)
+        authorized_operations=operations_of(context.permissions, ResourceType.GROUP, group.group_id)
         if may_tell
         else NOT_ASKED,
     )

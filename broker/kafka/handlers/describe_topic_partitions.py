@@ -33,8 +33,8 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     all_topics = not request.topics
     names: AbstractSet[str] = set(image.topics) if all_topics else {topic.name for topic in request.topics}
     visible = names
-    if not context.rights.is_free:
-        visible = context.rights.topics(Operation.DESCRIBE, names, audited=not all_topics)
+    if not context.permissions.is_free:
+        visible = context.permissions.topics(Operation.DESCRIBE, names, audited=not all_topics)
         names = visible if all_topics else names
     page = _Page(context, image, max(1, min(PARTITIONS_MAX, request.response_partition_limit)))
     if cursor is not None and (cursor.partition_index < 0 or (not all_topics and cursor.topic_name not in names)):
@@ -55,7 +55,7 @@ class _Page:
 
     def __init__(self, context: RequestContext, image: MetadataImage, partitions_max: int) -> None:
         self._schema = context.schema
-        self._rights = context.rights
+        self._permissions = context.permissions
         self._image = image
         self._listener = context.listener
         self._alive = alive_brokers(image, context.listener)
@@ -99,7 +99,7 @@ class _Page:
         result.count(len(partitions))
         result.raw(b"".join(partitions))
         # Always included, as in Apache Kafka.
-        result.int32(operations_of(self._rights, ResourceType.TOPIC, name))
+        result.int32(operations_of(self._permissions, ResourceType.TOPIC, name))
         result.tags(NO_TAGS)
         self._topics.append(result.getvalue())
 

@@ -106,8 +106,8 @@ def _name_of(asked: Any, context: RequestContext) -> str:
 
 def _visible(context: RequestContext, names: Collection[str], *, audited: bool = True) -> Collection[str]:
     """Returns the topics that the client may know of. Asked before it is looked up whether they exist."""
-    rights = context.rights
-    return names if rights.is_free else rights.topics(Operation.DESCRIBE, names, audited=audited)
+    permissions = context.permissions
+    return names if permissions.is_free else permissions.topics(Operation.DESCRIBE, names, audited=audited)
 
 
 async def _response(
@@ -122,9 +122,9 @@ async def _response(
     encoded = _encoded_topics(request, context, image)
     existing = [image.topics[name] for name in names if name in image.topics]
     topics = await encoded.topics(existing)
-    rights = context.rights
-    if not rights.is_free and get(request, "include_topic_authorized_operations", False):
-        operations = [operations_of(rights, ResourceType.TOPIC, topic.name) for topic in existing]
+    permissions = context.permissions
+    if not permissions.is_free and get(request, "include_topic_authorized_operations", False):
+        operations = [operations_of(permissions, ResourceType.TOPIC, topic.name) for topic in existing]
         topics = list(map(encoded.with_operations, topics, operations))
     time_slice = TimeSlice()
     for name in names:
@@ -167,7 +167,7 @@ def _without_topics(request: Any, context: RequestContext, image: MetadataImage)
         cluster_id=image.cluster_id,
         controller_id=controller_id(context.broker.broker_id, alive),
         topics=(),
-        cluster_authorized_operations=operations_of(context.rights, ResourceType.CLUSTER) if asked else NOT_ASKED,
+        cluster_authorized_operations=operations_of(context.permissions, ResourceType.CLUSTER) if asked else NOT_ASKED,
         error_code=ErrorCode.NONE,
     )
 

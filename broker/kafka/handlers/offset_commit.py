@@ -35,7 +35,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     names = topic_names(request.topics, context.broker.image())
     unknown = ErrorCode.UNKNOWN_TOPIC_ID
     if None in names:  # the group comes first, as for all other topics
-        unknown = context.rights.group_error(Operation.READ, request.group_id) or unknown
+        unknown = context.permissions.group_error(Operation.READ, request.group_id) or unknown
     generation_id = get(request, "generation_id_or_member_epoch", NO_GENERATION)
     result = await context.groups.commit_offsets(
         OffsetCommitRequest(

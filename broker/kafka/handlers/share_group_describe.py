@@ -25,7 +25,9 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 def _group(group: DescribedShareGroup, asked: bool, context: RequestContext) -> Any:
     exists = group.error is ErrorCode.NONE
-    operations = operations_of(context.rights, ResourceType.GROUP, group.group_id) if asked and exists else NOT_ASKED
+    operations = (
+        operations_of(context.permissions, ResourceType.GROUP, group.group_id) if asked and exists else NOT_ASKED
+    )
     return context.schema.DescribedGroup(
         error_code=group.error,
         error_message=group.message or None,

@@ -37,7 +37,7 @@ def _group(group: DescribedStreamsGroup, request: Any, context: RequestContext) 
     exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
     if request.include_authorized_operations and exists:
-        operations = operations_of(context.rights, ResourceType.GROUP, group.group_id)
+        operations = operations_of(context.permissions, ResourceType.GROUP, group.group_id)
     wants_description = exists and get(request, "include_topology_description", False)
     return make(
         schema.DescribedGroup,

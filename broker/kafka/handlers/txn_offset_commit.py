@@ -70,8 +70,8 @@ def _error_of_unknown_topics(request: Any, context: RequestContext) -> ErrorCode
     The permissions for the transaction and the group come first, as for all other topics.
     """
     return (
-        context.rights.transactional_id_error(Operation.WRITE, request.transactional_id)
-        or context.rights.group_error(Operation.READ, request.group_id)
+        context.permissions.transactional_id_error(Operation.WRITE, request.transactional_id)
+        or context.permissions.group_error(Operation.READ, request.group_id)
         or ErrorCode.UNKNOWN_TOPIC_ID
     )
 

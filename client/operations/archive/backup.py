@@ -44,7 +44,7 @@ _RECORDS_A_POLL: Final = 5_000
 READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
 """No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
 _THROTTLED: Final = ".replication.throttled."
-_RIGHTS: Final = (
+_PERMISSIONS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
     "topics, and Describe and DescribeConfigs on all groups"
 )
@@ -123,7 +123,7 @@ async def back_up(
         try:
             now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen), copied)
         except ClusterAuthorizationFailedError as error:
-            raise ClusterAuthorizationFailedError(f"{error}. {_RIGHTS}") from None
+            raise ClusterAuthorizationFailedError(f"{error}. {_PERMISSIONS}") from None
         now = await _with_group_settings(admin, now, before, copied)
         copied.may_lack_topics = bool(now.acls) and not topics and not with_credentials  # that takes a super user
         manifest = _with_earlier(before, now)

@@ -16,9 +16,9 @@ from ...queue_settings import DEAD_LETTER_TOPIC
 from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
+from .permissions import note_missing_permissions, restore_permissions, restore_quotas
 from .restore_target import examine_target
 from .restored import Restored
-from .rights import note_missing_rights, restore_quotas, restore_rights
 from .saved_topic import SavedTopic
 from .settings import restore_cluster_settings, restore_settings, settings_of_readers
 from .share_groups import restore_share_groups
@@ -33,7 +33,7 @@ async def restore(
     on_progress: Callable[[str], None] = lambda _: None,
     *,
     keep_records: bool = False,
-    with_rights: bool = False,
+    with_permissions: bool = False,
     with_schemas: bool = True,
     **settings: Any,
 ) -> Restored:
@@ -48,7 +48,7 @@ async def restore(
     only a cluster without topics gets them. With `keep_records`, the topics that come back have no retention.
 
     Permissions may have been revoked since the backup. So ACLs and passwords come back only into a new cluster without
-    topics and ACLs, or if `with_rights` is set. See `rights.py`.
+    topics and ACLs, or if `with_permissions` is set. See `permissions.py`.
 
     If `with_schemas` is set, the topic of the schema registry comes back too, before the others.
 
@@ -93,10 +93,10 @@ async def restore(
         cluster = await admin.describe_cluster()
         is_elsewhere = cluster.cluster_id != manifest.cluster_id
         brokers = len({b.node_id for b in cluster.brokers})
-        if with_rights or (is_empty and is_elsewhere):  # first, so that no record is there without its ACLs
-            await restore_rights(admin, archive, manifest, restored)
+        if with_permissions or (is_empty and is_elsewhere):  # first, so that no record is there without its ACLs
+            await restore_permissions(admin, archive, manifest, restored)
         elif not topics:
-            await note_missing_rights(admin, manifest, restored)
+            await note_missing_permissions(admin, manifest, restored)
         if not is_empty:
             restored.settings_left_out = {} if topics else differing
         else:  # before the topics, or a shorter retention could delete their old records at once
@@ -126,8 +126,8 @@ async def restore(
             count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
             restored.records += count
             on_progress(f"{name}: {count} scheduled records")
-        if with_rights or (is_elsewhere and not topics):  # last, because they would slow the restore down
-            await restore_quotas(admin, manifest, restored, replaces=with_rights)
+        if with_permissions or (is_elsewhere and not topics):  # last, because they would slow the restore down
+            await restore_quotas(admin, manifest, restored, replaces=with_permissions)
         return restored
 
 

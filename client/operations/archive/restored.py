@@ -17,8 +17,8 @@ class Restored:
     acls_left_out: int = 0  # because the cluster has no authorizer
     quotas: int = 0
     passwords: int = 0  # of how many users
-    rights_back: list[str] = field(default_factory=list)  # the ACLs and users that the cluster has got, in words
-    rights_left_out: list[str] = field(default_factory=list)  # those that it lacks, and that were not asked for
+    permissions_back: list[str] = field(default_factory=list)  # the ACLs and users that the cluster has got, in words
+    permissions_left_out: list[str] = field(default_factory=list)  # those that it lacks, and that were not asked for
     users: list[str] = field(default_factory=list)  # who needs a new password
     incomplete: list[str] = field(default_factory=list)  # topics whose last backup was not finished
     has_old_offsets: bool = False  # the last backup could not read those of groups

@@ -38,7 +38,7 @@ COMMAND_SECONDS_MAX: Final = 120.0
 """Faults can delay a command for a long time."""
 _CALL_MS: Final = 5_000
 _FORBIDDEN_LIBRARIES: Final = (KLAMM, KAFKA_PYTHON)
-"""The users whose right to write is revoked. librdkafka is left out: after a refused batch it takes a new producer
+"""The users whose permission to write is revoked. librdkafka is left out: after a refused batch it takes a new producer
 epoch, and resends all unacknowledged batches, even those that were written (issue 4953 of confluentinc/librdkafka).
 """
 _QUOTAS: Final = (("producer_byte_rate", 20_000.0), ("consumer_byte_rate", 50_000.0), ("request_percentage", 2.0))
@@ -105,7 +105,7 @@ def _exchange(
 
 
 def revoke_write(fault: Change) -> None:
-    """Takes away a user's right to write to some topics for a while, and records the times in the history."""
+    """Takes away a user's permission to write to some topics for a while, and records the times in the history."""
     user = fault.random.choice(_FORBIDDEN_LIBRARIES)
     numbers = dict(enumerate(fault.workload.programs.settings.partitions))
     every = sorted({topic for topic, _ in numbers.values()})

@@ -48,7 +48,7 @@ def missing_endings(endings: Mapping[Ending, int], seconds: float, *, kills_clie
 
 
 def missing_refusals(revocations: int, refused: int, seconds: float) -> list[str]:
-    """Returns a problem if a long run revoked a right to write, but no write was refused."""
+    """Returns a problem if a long run revoked a permission to write, but no write was refused."""
     if seconds < LONG_SECONDS or refused or not revocations:
         return []
-    return ["a right to write was taken away, and nobody was refused"]
+    return ["a permission to write was taken away, and nobody was refused"]

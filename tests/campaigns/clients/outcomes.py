@@ -11,8 +11,8 @@ from typing import Final
 from campaigns.history.history import Outcome
 
 REFUSALS: Final = frozenset({"TOPIC_AUTHORIZATION_FAILED", "TopicAuthorizationFailedError"})
-"""The errors for a missing right to write. They do not mean `failed`, because an earlier attempt may have been appended
-before the right was revoked. See `history/access.py`.
+"""The errors for a missing Write permission. They do not mean `failed`: an earlier attempt may have been appended
+before the permission was revoked. See `history/access.py`.
 """
 REFUSED: Final = "the user may not write there"
 """The text that a journal has for these errors, whatever the library."""

@@ -51,7 +51,7 @@ def test_a_long_campaign_must_see_transactions_end_in_every_way() -> None:
     assert missing_endings(some | {Ending.TIMED_OUT: 1, Ending.FENCED: 1}, LONG_SECONDS, kills_clients=True) == []
 
 
-def test_somebody_must_be_refused_when_a_right_is_taken_away() -> None:
+def test_somebody_must_be_refused_when_a_permission_is_taken_away() -> None:
     assert missing_refusals(0, 0, LONG_SECONDS) == missing_refusals(2, 1, LONG_SECONDS) == []
     assert missing_refusals(1, 0, LONG_SECONDS - 1) == []  # for a short time, its owner may have nothing to write
-    assert missing_refusals(1, 0, LONG_SECONDS) == ["a right to write was taken away, and nobody was refused"]
+    assert missing_refusals(1, 0, LONG_SECONDS) == ["a permission to write was taken away, and nobody was refused"]

@@ -223,7 +223,7 @@ def _namespaces() -> list[str]:
     try:
         listed = run("ip", "netns", "list")
     except ShellCommandError:
-        return []  # without iproute2 or the right to use it, no campaign can have created any
+        return []  # without iproute2 or the permission to use it, no campaign can have created any
     return [line.split()[0] for line in listed.splitlines() if line.startswith(NAME_PREFIX)]
 
 

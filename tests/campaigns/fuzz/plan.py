@@ -38,7 +38,7 @@ class Who(Enum):
     """The attackers."""
 
     UNAUTHENTICATED = "a client before its login"
-    USER = "a user with few rights"
+    USER = "a user with few permissions"
     ADMIN = "a user who may do everything"
 
 

@@ -104,7 +104,7 @@ class Target:
         self.server, self.process = node.server, node.process
 
     async def prepare(self) -> None:
-        """Creates users, rights and topics. Runs in the broker's process, as everything after it."""
+        """Creates users, permissions and topics. Runs in the broker's process, as everything after it."""
         kafka = self.server._kafka
         assert kafka is not None
         self.listener, self.context = kafka, self.server.components.kafka_context
@@ -326,7 +326,8 @@ class TargetDiedError(Exception):
         self.violations = violations
 
 
-# --- users, rights and topics --------------------------------------------------------------------------------------
+# --- users, permissions and topics
+# --------------------------------------------------------------------------------------
 
 
 def _first_commands() -> Iterator[Command]:
@@ -337,10 +338,10 @@ def _first_commands() -> Iterator[Command]:
     users = [credential(USER, mechanism, PASSWORD, SALT).to_message() for mechanism in ScramMechanism]
     yield Command(create_topics=CreateTopicsCommand(topics=topics))
     yield Command(alter_scram_credentials=AlterScramCredentialsCommand(upsertions=users))
-    yield Command(create_acls=CreateAclsCommand(entries=[each.to_message() for each in _rights()]))
+    yield Command(create_acls=CreateAclsCommand(entries=[each.to_message() for each in _permissions()]))
 
 
-def _rights() -> Iterator[AccessControlEntry]:
+def _permissions() -> Iterator[AccessControlEntry]:
     def allow(user: str, operation: Operation, kind: ResourceType, name: str, *, prefix: bool = False) -> Any:
         pattern = PatternType.PREFIXED if prefix else PatternType.LITERAL
         return AccessControlEntry(kind, pattern, name, f"User:{user}", "*", operation, Permission.ALLOW)

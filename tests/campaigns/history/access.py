@@ -1,4 +1,4 @@
-"""Checks that a user's writes are refused while its right to write is revoked, and only then.
+"""Checks that a user's writes are refused while its permission to write is revoked, and only then.
 
 A refusal does not prove that a record is not in the log: an earlier attempt may have been appended before the
 revocation, and its response lost. But a record that was both sent and refused during the revocation must never be read.
@@ -28,12 +28,12 @@ class Access:
         self._senders: set[str] = set()
         self._refused: dict[int, int] = {}  # what must never be read: value and entry
         self.revocations = 0  # those that every broker has known for long enough to be seen
-        self.refused = 0  # records, for lack of a right
+        self.refused = 0  # records, for lack of a permission
 
     def see(self, number: int, revocation: Revocation) -> None:
         """:raises HistoryError: the revocation comes after a send of its client"""
         if revocation.client in self._senders:
-            raise HistoryError(f"entry {number}: the right of {revocation.client} comes after its sends")
+            raise HistoryError(f"entry {number}: the permission of {revocation.client} comes after its sends")
         self._revocations.setdefault(revocation.client, []).append(revocation)
         gone_ns = 0 if revocation.gone_ns is None else revocation.gone_until_ns - revocation.gone_ns
         self.revocations += gone_ns >= SEEN_SECONDS_MIN * 1_000_000_000
@@ -49,7 +49,7 @@ class Access:
             partitions & {*revocation.partitions} and _may_refuse(revocation, operation) for revocation in revocations
         ):
             self._findings.add(
-                AnomalyName.REFUSED_WITH_RIGHT,
+                AnomalyName.REFUSED_WITH_PERMISSION,
                 None,
                 (number,),
                 f"{operation.client} was told that it may not write, and nobody had taken its right away",
@@ -59,13 +59,13 @@ class Access:
                 self._see_forbidden(number, operation, revocation)
 
     def _see_forbidden(self, number: int, operation: Operation, revocation: Revocation) -> None:
-        """Every broker must refuse the records, at least until the right is given back."""
+        """Every broker must refuse the records, at least until the permission is given back."""
         for partition, value, outcome, _, ended_ns in operation.sends:
             if partition not in revocation.partitions or (ended_ns or operation.ended_ns) > revocation.gone_until_ns:
                 continue
             if outcome == "ok":
                 self._findings.add(
-                    AnomalyName.WRITE_WITHOUT_RIGHT,
+                    AnomalyName.WRITE_WITHOUT_PERMISSION,
                     partition,
                     (number,),
                     f"value {value} of {operation.client} was acked, though every broker knew that it may not write",
@@ -78,7 +78,7 @@ class Access:
         for value, number in self._refused.items():
             if was_polled(value):
                 self._findings.add(
-                    AnomalyName.WRITE_WITHOUT_RIGHT,
+                    AnomalyName.WRITE_WITHOUT_PERMISSION,
                     None,
                     (number,),
                     f"value {value} was refused, and read nevertheless",
@@ -86,7 +86,7 @@ class Access:
 
 
 def _may_refuse(revocation: Revocation, operation: Operation) -> bool:
-    """Whether the right was gone for some broker at some time of the operation."""
+    """Whether the permission was gone for some broker at some time of the operation."""
     return operation.ended_ns >= revocation.asked_ns and (
         revocation.back_ns is None or operation.began_ns <= revocation.back_ns
     )

@@ -34,8 +34,8 @@ class AnomalyName(StrEnum):
     TORN_TRANSACTION = "torn-transaction"
     OFFSETS_APART = "offsets-apart"
     HANGING_TRANSACTION = "hanging-transaction"
-    WRITE_WITHOUT_RIGHT = "write-without-right"
-    REFUSED_WITH_RIGHT = "refused-with-right"
+    WRITE_WITHOUT_PERMISSION = "write-without-permission"
+    REFUSED_WITH_PERMISSION = "refused-with-permission"
 
 
 MEANINGS: dict[AnomalyName, str] = {
@@ -63,8 +63,8 @@ MEANINGS: dict[AnomalyName, str] = {
     AnomalyName.TORN_TRANSACTION: "some records of a transaction were read, and some were not",
     AnomalyName.OFFSETS_APART: "a group's committed offset is not where its transactions have come to",
     AnomalyName.HANGING_TRANSACTION: "a transaction did not end, though its producer was gone and its time was over",
-    AnomalyName.WRITE_WITHOUT_RIGHT: "a value was acked or read that was sent while its user had no right to write",
-    AnomalyName.REFUSED_WITH_RIGHT: "a send was refused for lack of a right that the user had",
+    AnomalyName.WRITE_WITHOUT_PERMISSION: "a value was acked or read that was sent while its user lacked Write",
+    AnomalyName.REFUSED_WITH_PERMISSION: "a send was refused for lack of a permission that the user had",
 }
 
 

@@ -139,7 +139,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """A client's right to write was revoked and restored. This entry must come before the client's operations."""
+    """A client's permission to write was revoked and restored. This entry must come before the client's operations."""
 
     client: str
     partitions: tuple[int, ...]

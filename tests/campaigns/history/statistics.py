@@ -39,8 +39,8 @@ class Statistics:
     sent: Counter[Outcome] = field(default_factory=Counter)  # records
     polled: int = 0  # records, each as often as it was polled
     unseen: int = 0  # acked values that nobody polled, whether or not that is an anomaly
-    revocations: int = 0  # how often a right to write was gone on every broker
-    refused: int = 0  # records, for lack of that right
+    revocations: int = 0  # how often a permission to write was gone on every broker
+    refused: int = 0  # records, for lack of that permission
     longest_gap: Gap | None = None  # None: nothing was sent
     longest_gaps: dict[int, Gap] = field(default_factory=dict)  # by partition
     worst_lag: WorstLag | None = None

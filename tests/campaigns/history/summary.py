@@ -53,7 +53,7 @@ def _records(statistics: Statistics, partitions: list[str]) -> list[str]:
     ]
     if statistics.revocations:
         lines.append(
-            f"rights to write taken away {statistics.revocations} times, records refused for that {statistics.refused}"
+            f"Write permission revoked {statistics.revocations} times, records refused for that {statistics.refused}"
         )
     if statistics.longest_gap is not None:
         lines.append(f"longest time without any ack {_seconds(statistics.longest_gap)}")

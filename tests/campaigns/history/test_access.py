@@ -1,4 +1,4 @@
-"""Writes of a user whose right to write is taken away and given back."""
+"""Writes of a user whose permission to write is taken away and given back."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def refused(made: HandMade, began_s: float, ended_s: float, *, value: int = 100,
     return number
 
 
-def test_refusals_while_the_right_is_gone_are_counted() -> None:
+def test_refusals_while_the_permission_is_gone_are_counted() -> None:
     made = history()
     refused(made, 13, 14)
-    refused(made, 19, 21, value=101)  # perhaps by a broker that had the right back
+    refused(made, 19, 21, value=101)  # perhaps by a broker that had the permission back
     assert_fine(made)
     statistics = check(made.entries).statistics
     assert (statistics.revocations, statistics.refused) == (1, 2)
@@ -45,11 +45,11 @@ def test_an_ack_while_every_broker_must_refuse() -> None:
     number = made.send(1, (100, 0))
     made.lasts(number, 13, 14)
     made.read_all(0)
-    assert only(made, AnomalyName.WRITE_WITHOUT_RIGHT).entries == (number,)
+    assert only(made, AnomalyName.WRITE_WITHOUT_PERMISSION).entries == (number,)
 
 
 @pytest.mark.parametrize(("began_s", "ended_s"), [(11, 14), (13, 21), (9, 30), (23, 24)])
-def test_an_ack_that_a_broker_may_have_given_with_the_right(began_s: float, ended_s: float) -> None:
+def test_an_ack_that_a_broker_may_have_given_with_the_permission(began_s: float, ended_s: float) -> None:
     made = history()
     made.lasts(made.send(1, (100, 0)), began_s, ended_s)
     made.read_all(0)
@@ -73,7 +73,7 @@ def test_what_every_broker_has_refused_is_never_read() -> None:
     made = history()
     number = refused(made, 13, 14)
     made.read_all(0)
-    assert only(made, AnomalyName.WRITE_WITHOUT_RIGHT).entries == (number,)
+    assert only(made, AnomalyName.WRITE_WITHOUT_PERMISSION).entries == (number,)
 
 
 def test_what_was_refused_at_its_second_try_may_be_read() -> None:
@@ -84,16 +84,16 @@ def test_what_was_refused_at_its_second_try_may_be_read() -> None:
 
 
 @pytest.mark.parametrize(("began_s", "ended_s"), [(8, 9), (23, 24)])
-def test_a_refusal_while_the_user_has_the_right(began_s: float, ended_s: float) -> None:
+def test_a_refusal_while_the_user_has_the_permission(began_s: float, ended_s: float) -> None:
     made = history()
     number = refused(made, began_s, ended_s)
-    assert only(made, AnomalyName.REFUSED_WITH_RIGHT).entries == (number,)
+    assert only(made, AnomalyName.REFUSED_WITH_PERMISSION).entries == (number,)
 
 
 def test_a_refusal_in_a_partition_of_which_nobody_has_spoken() -> None:
     made = history()
     refused(made, 13, 14, partition=1)
-    only(made, AnomalyName.REFUSED_WITH_RIGHT)
+    only(made, AnomalyName.REFUSED_WITH_PERMISSION)
 
 
 def test_a_revocation_comes_before_the_sends_and_is_written_as_a_line() -> None:

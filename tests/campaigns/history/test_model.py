@@ -56,5 +56,5 @@ def test_every_anomaly_is_spoilt_for() -> None:
         AnomalyName.OFFSETS_APART,
         AnomalyName.HANGING_TRANSACTION,
     }
-    access = {AnomalyName.WRITE_WITHOUT_RIGHT, AnomalyName.REFUSED_WITH_RIGHT}  # by hand in test_access.py
+    access = {AnomalyName.WRITE_WITHOUT_PERMISSION, AnomalyName.REFUSED_WITH_PERMISSION}  # by hand in test_access.py
     assert set(AnomalyName) - set(MUTATIONS.values()) == {internal, committed, *transactions, *access}

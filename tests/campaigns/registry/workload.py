@@ -179,7 +179,7 @@ class RegistryWorkload(Workload):
             return None
         if response.is_success:
             return response.json()
-        # During a fault, the brokers may be unable to check a login or a right.
+        # During a fault, the brokers may be unable to check a login or a permission.
         is_unchecked = self.options.secure and response.status_code == httpx.codes.SERVICE_UNAVAILABLE
         assert is_unchecked or response.json()["error_code"] == _TIMEOUT_ERROR_CODE, f"{method} {path}: {response.text}"
         self.report.counts["time-outs"] += 1

@@ -79,7 +79,7 @@ class Site:
         shutil.copytree(self.cluster.data_folder / "security", other.cluster.data_folder / "security")
 
     def set_up(self) -> None:
-        """Creates topics, the queue and the clients' rights. All later clusters must inherit them."""
+        """Creates topics, the queue and the clients' permissions. All later clusters must inherit them."""
         self.admin.create_topics([NewTopic(name, PARTITIONS, topic_configs=_TOPICS[name]) for name in _TOPICS])
         self.admin.ensure_queue(
             programs.QUEUE,

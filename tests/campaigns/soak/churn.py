@@ -72,8 +72,8 @@ class Churn:
         await self._admin.create_topics([NewTopic(RETAINED, RETAINED_PARTITIONS, self._replicas, {}, configs)])
         await self._admin.alter_client_quotas([ClientQuota({"client-id": None}, {"producer_byte_rate": _HUGE_QUOTA})])
         if self._has_logins:
-            rights = access_control_entries("*", ("all",), *[f"{PREFIX}*"] * 3)
-            await self._admin.create_acls(rights)
+            permissions = access_control_entries("*", ("all",), *[f"{PREFIX}*"] * 3)
+            await self._admin.create_acls(permissions)
 
     async def run_round(self, number: int) -> None:
         """A fault may interrupt the round. A later one then deletes what it has left."""

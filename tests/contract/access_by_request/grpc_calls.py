@@ -1,4 +1,4 @@
-"""Every gRPC method that a broker has for clients, with a valid request and the rights that it needs."""
+"""Every gRPC method that a broker has for clients, with a valid request and the permissions that it needs."""
 
 from __future__ import annotations
 
@@ -139,76 +139,76 @@ def _change(name: str, **command: Any) -> Any:
 
 
 GRPC_CALLS: Final = (
-    Row(api="Produce", rights=(WRITE_TOPIC,), request=_produce),
-    Row(api="ProduceStream", rights=(WRITE_TOPIC,), request=_produce),
-    Row(api="Fetch", rights=(READ_TOPIC,), request=_fetch),
-    Row(api="FetchStream", rights=(READ_TOPIC,), request=_fetch),
-    Row(api="DigestReplica", rights=(READ_TOPIC,), request=lambda r: DigestReplicaRequest(topic=r.name)),
-    Row(api="ListOffsets", rights=(DESCRIBE_TOPIC,), request=_list_offsets),
-    Row(api="GetMetadata", rights=(DESCRIBE_TOPIC,), request=lambda r: messages.MetadataRequest(topics=[r.name])),
+    Row(api="Produce", permissions=(WRITE_TOPIC,), request=_produce),
+    Row(api="ProduceStream", permissions=(WRITE_TOPIC,), request=_produce),
+    Row(api="Fetch", permissions=(READ_TOPIC,), request=_fetch),
+    Row(api="FetchStream", permissions=(READ_TOPIC,), request=_fetch),
+    Row(api="DigestReplica", permissions=(READ_TOPIC,), request=lambda r: DigestReplicaRequest(topic=r.name)),
+    Row(api="ListOffsets", permissions=(DESCRIBE_TOPIC,), request=_list_offsets),
+    Row(api="GetMetadata", permissions=(DESCRIBE_TOPIC,), request=lambda r: messages.MetadataRequest(topics=[r.name])),
     Row(
         api="GetMetadata",
         case="all topics",
-        rights=(DESCRIBE_TOPIC,),
+        permissions=(DESCRIBE_TOPIC,),
         request=lambda _: messages.MetadataRequest(all_topics=True),
         lists=True,
     ),
     Row(
         api="GetMetadata",
         case="creates the topic",
-        rights=(DESCRIBE_TOPIC, CREATE_TOPIC),
+        permissions=(DESCRIBE_TOPIC, CREATE_TOPIC),
         request=lambda r: messages.MetadataRequest(topics=[r.name], allow_auto_topic_creation=True),
         has_topic=False,
     ),
-    Row(api="InitProducerId", rights=(IDEMPOTENT_WRITE,), request=_init_producer_id),
-    Row(api="InitProducerId", case="to write to a topic", rights=(WRITE_TOPIC,), request=_init_producer_id),
+    Row(api="InitProducerId", permissions=(IDEMPOTENT_WRITE,), request=_init_producer_id),
+    Row(api="InitProducerId", case="to write to a topic", permissions=(WRITE_TOPIC,), request=_init_producer_id),
     Row(
         api="InitProducerId",
         case="for transactions",
-        rights=(WRITE_ID,),
+        permissions=(WRITE_ID,),
         request=lambda r: _init_producer_id(r, r.name),
     ),
     Row(api="DescribeCluster", request=lambda _: messages.DescribeClusterRequest()),
     Row(
         api="EndTransaction",
-        rights=(WRITE_ID,),
+        permissions=(WRITE_ID,),
         request=lambda r: messages.EndTransactionRequest(**_producer(r)),
     ),
     Row(
         api="HoldProducerSession",
-        rights=(WRITE_ID,),
+        permissions=(WRITE_ID,),
         # Another producer's: the broker would not answer the right one before it is fenced.
         request=lambda r: messages.ProducerHeartbeat(transactional_id=r.name, producer_id=r.producer_id + 1),
     ),
     Row(
         api="CommitTransactionOffsets",
-        rights=(WRITE_ID, READ_GROUP, READ_TOPIC),
+        permissions=(WRITE_ID, READ_GROUP, READ_TOPIC),
         request=lambda r: messages.CommitTransactionOffsetsRequest(**_producer(r), offsets=_offsets(r)),
     ),
     Row(
         api="ListTransactions",
-        rights=(DESCRIBE_ID,),
+        permissions=(DESCRIBE_ID,),
         request=lambda _: messages.ListTransactionsRequest(),
         lists=True,
     ),
     Row(
         api="DescribeTransactions",
-        rights=(DESCRIBE_ID,),
+        permissions=(DESCRIBE_ID,),
         request=lambda r: messages.DescribeTransactionsRequest(transactional_ids=[r.name]),
     ),
     Row(
         api="DescribeProducers",
-        rights=(READ_TOPIC,),
+        permissions=(READ_TOPIC,),
         request=lambda r: messages.DescribeProducersRequest(partitions=[_partition(r)]),
     ),
     Row(
         api="AbortTransaction",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda r: messages.AbortTransactionRequest(partition=_partition(r), producer_id=1),
     ),
     Row(
         api="CreateTopics",
-        rights=(CREATE_TOPIC,),
+        permissions=(CREATE_TOPIC,),
         request=lambda r: _change(
             "CreateTopics",
             topics=[commands.CreatableTopic(name=r.name, num_partitions=1, replication_factor=1)],
@@ -218,130 +218,141 @@ GRPC_CALLS: Final = (
     ),
     Row(
         api="DeleteTopics",
-        rights=(DELETE_TOPIC,),
+        permissions=(DELETE_TOPIC,),
         request=lambda r: _change("DeleteTopics", topics=[commands.TopicReference(name=r.name)]),
     ),
     Row(
         api="CreatePartitions",
-        rights=(ALTER_TOPIC,),
+        permissions=(ALTER_TOPIC,),
         request=lambda r: _change(
             "CreatePartitions", topics=[commands.CreatePartitionsTopic(name=r.name, count=2)], validate_only=True
         ),
     ),
     Row(
         api="DescribeConfigs",
-        rights=(DESCRIBE_TOPIC_CONFIGS,),
+        permissions=(DESCRIBE_TOPIC_CONFIGS,),
         request=lambda r: messages.DescribeConfigsRequest(
             resources=[messages.ConfigResource(resource_type=CONFIG_RESOURCE_TOPIC, resource_name=r.name)]
         ),
     ),
     Row(
         api="IncrementalAlterConfigs",
-        rights=(ALTER_TOPIC_CONFIGS,),
+        permissions=(ALTER_TOPIC_CONFIGS,),
         request=lambda r: _change("IncrementalAlterConfigs", resources=[_new_configs(r)], validate_only=True),
     ),
     Row(
         api="ElectLeaders",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda r: _change("ElectLeaders", partitions=[_partition(r)]),
     ),
     Row(
         api="AlterPartitionReassignments",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda r: _change(
             "AlterPartitionReassignments", partitions=[commands.ReassignablePartition(topic=r.name, cancel=True)]
         ),
     ),
     Row(
         api="ListPartitionReassignments",
-        rights=(DESCRIBE_CLUSTER,),
+        permissions=(DESCRIBE_CLUSTER,),
         request=lambda _: messages.ListPartitionReassignmentsRequest(),
     ),
     Row(
         api="UnregisterBroker",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.UnregisterBrokerRequest(broker_id=_UNKNOWN_BROKER, timeout_ms=_TIMEOUT_MS),
     ),
     Row(
         api="SetBrokerMaintenance",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.SetBrokerMaintenanceRequest(
             command=commands.SetBrokerMaintenanceCommand(broker_id=_UNKNOWN_BROKER), timeout_ms=_TIMEOUT_MS
         ),
     ),
     Row(
         api="AddController",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.AddControllerRequest(
             command=commands.AddControllerCommand(controller_id=-1), timeout_ms=_TIMEOUT_MS
         ),
     ),
     Row(
         api="RemoveController",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.RemoveControllerRequest(
             command=commands.RemoveControllerCommand(controller_id=-1), timeout_ms=_TIMEOUT_MS
         ),
     ),
     Row(
         api="UpdateFeatures",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.UpdateFeaturesRequest(
             command=commands.UpdateFeaturesCommand(metadata_version=1), timeout_ms=_TIMEOUT_MS
         ),
     ),
     Row(
         api="DescribeLogDirs",
-        rights=(DESCRIBE_CLUSTER,),
+        permissions=(DESCRIBE_CLUSTER,),
         request=lambda _: messages.DescribeLogDirsRequest(),
     ),
-    Row(api="AlterReplicaLogDirs", rights=(ALTER_CLUSTER,), request=lambda _: messages.AlterReplicaLogDirsRequest()),
-    Row(api="ListSetAside", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListSetAsideRequest()),
+    Row(
+        api="AlterReplicaLogDirs", permissions=(ALTER_CLUSTER,), request=lambda _: messages.AlterReplicaLogDirsRequest()
+    ),
+    Row(api="ListSetAside", permissions=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListSetAsideRequest()),
     Row(
         api="ReadSetAside",
-        rights=(DESCRIBE_CLUSTER, READ_TOPIC),
+        permissions=(DESCRIBE_CLUSTER, READ_TOPIC),
         request=lambda r: messages.ReadSetAsideRequest(reference=messages.SetAsideReference(topic=r.name)),
     ),
     Row(
         api="DropSetAside",
-        rights=(ALTER_CLUSTER, DELETE_TOPIC),
+        permissions=(ALTER_CLUSTER, DELETE_TOPIC),
         request=lambda r: messages.DropSetAsideRequest(reference=messages.SetAsideReference(topic=r.name)),
     ),
-    Row(api="ListClientWarnings", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListClientWarningsRequest()),
+    Row(
+        api="ListClientWarnings",
+        permissions=(DESCRIBE_CLUSTER,),
+        request=lambda _: messages.ListClientWarningsRequest(),
+    ),
     Row(
         api="DeleteRecords",
-        rights=(DELETE_TOPIC,),
+        permissions=(DELETE_TOPIC,),
         request=lambda r: messages.DeleteRecordsRequest(
             partitions=[messages.DeleteRecordsRequest.Partition(topic=r.name)], timeout_ms=_TIMEOUT_MS
         ),
     ),
-    Row(api="AppendCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
-    Row(api="AppendLargeCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
+    Row(api="AppendCopy", permissions=(ALTER_CLUSTER,), request=_append_copy),
+    Row(api="AppendLargeCopy", permissions=(ALTER_CLUSTER,), request=_append_copy),
     Row(
-        api="DescribeTraffic", rights=(DESCRIBE_TOPIC,), request=lambda _: messages.DescribeTrafficRequest(), lists=True
+        api="DescribeTraffic",
+        permissions=(DESCRIBE_TOPIC,),
+        request=lambda _: messages.DescribeTrafficRequest(),
+        lists=True,
     ),
-    Row(api="ListConnections", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListConnectionsRequest()),
-    Row(api="GiveUpDamaged", rights=(DELETE_TOPIC,), request=lambda r: messages.GiveUpDamagedRequest(topic=r.name)),
+    Row(api="ListConnections", permissions=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListConnectionsRequest()),
+    Row(
+        api="GiveUpDamaged", permissions=(DELETE_TOPIC,), request=lambda r: messages.GiveUpDamagedRequest(topic=r.name)
+    ),
     Row(
         api="DescribeAcls",
-        rights=(DESCRIBE_CLUSTER,),
+        permissions=(DESCRIBE_CLUSTER,),
         request=lambda r: messages.DescribeAclsRequest(filter=_filter(r)),
     ),
     Row(
         api="DescribeRights",
-        rights=(DESCRIBE_CLUSTER,),
+        permissions=(DESCRIBE_CLUSTER,),
         request=lambda _: messages.DescribeRightsRequest(principal="User:somebody"),
     ),
-    Row(api="CreateAcls", rights=(ALTER_CLUSTER,), request=lambda r: _change("CreateAcls", entries=[_entry(r)])),
-    Row(api="DeleteAcls", rights=(ALTER_CLUSTER,), request=lambda r: _change("DeleteAcls", filters=[_filter(r)])),
+    Row(api="CreateAcls", permissions=(ALTER_CLUSTER,), request=lambda r: _change("CreateAcls", entries=[_entry(r)])),
+    Row(api="DeleteAcls", permissions=(ALTER_CLUSTER,), request=lambda r: _change("DeleteAcls", filters=[_filter(r)])),
     Row(
         api="DescribeUserScramCredentials",
-        rights=(DESCRIBE_CLUSTER,),
+        permissions=(DESCRIBE_CLUSTER,),
         request=lambda _: messages.DescribeUserScramCredentialsRequest(),
     ),
     Row(
         api="AlterUserScramCredentials",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda r: messages.AlterUserScramCredentialsRequest(upsertions=[_new_user(r)], timeout_ms=_TIMEOUT_MS),
     ),
     Row(
@@ -351,44 +362,44 @@ GRPC_CALLS: Final = (
     ),
     Row(
         api="ImportScramCredentials",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda r: messages.ImportScramCredentialsRequest(command=_stored_user(r), timeout_ms=_TIMEOUT_MS),
     ),
     Row(
         api="ReplaceSecret",
-        rights=(ALTER_CLUSTER,),
+        permissions=(ALTER_CLUSTER,),
         request=lambda _: messages.ReplaceSecretRequest(timeout_ms=_TIMEOUT_MS),
     ),
     Row(
         api="ListConfigResources",
-        rights=(DESCRIBE_CLUSTER_CONFIGS,),
+        permissions=(DESCRIBE_CLUSTER_CONFIGS,),
         request=lambda _: messages.ListConfigResourcesRequest(),
     ),
     Row(
         api="DescribeClientQuotas",
-        rights=(DESCRIBE_CLUSTER_CONFIGS,),
+        permissions=(DESCRIBE_CLUSTER_CONFIGS,),
         request=lambda _: messages.DescribeClientQuotasRequest(),
     ),
     Row(
         api="AlterClientQuotas",
-        rights=(ALTER_CLUSTER_CONFIGS,),
+        permissions=(ALTER_CLUSTER_CONFIGS,),
         request=lambda r: _change("AlterClientQuotas", quotas=[_quota(r)], validate_only=True),
     ),
     Row(
         api="FindCoordinator",
         case="of a group",
-        rights=(DESCRIBE_GROUP,),
+        permissions=(DESCRIBE_GROUP,),
         request=lambda r: messages.FindCoordinatorRequest(group_ids=[r.name]),
     ),
     Row(
         api="FindCoordinator",
         case="of a transactional id",
-        rights=(DESCRIBE_ID,),
+        permissions=(DESCRIBE_ID,),
         request=lambda r: messages.FindCoordinatorRequest(group_ids=[r.name], coordinator_type=messages.TRANSACTION),
     ),
     Row(
         api="JoinGroup",
-        rights=(READ_GROUP,),
+        permissions=(READ_GROUP,),
         request=lambda r: messages.JoinGroupRequest(
             group_id=r.name,
             protocol_type="consumer",
@@ -397,46 +408,46 @@ GRPC_CALLS: Final = (
             rebalance_timeout_ms=_TIMEOUT_MS,
         ),
     ),
-    Row(api="SyncGroup", rights=(READ_GROUP,), request=lambda r: messages.SyncGroupRequest(**_member(r))),
-    Row(api="Heartbeat", rights=(READ_GROUP,), request=lambda r: messages.HeartbeatRequest(**_member(r))),
+    Row(api="SyncGroup", permissions=(READ_GROUP,), request=lambda r: messages.SyncGroupRequest(**_member(r))),
+    Row(api="Heartbeat", permissions=(READ_GROUP,), request=lambda r: messages.HeartbeatRequest(**_member(r))),
     Row(
         api="LeaveGroup",
-        rights=(READ_GROUP,),
+        permissions=(READ_GROUP,),
         request=lambda r: messages.LeaveGroupRequest(
             group_id=r.name, members=[messages.LeavingMember(member_id="unknown")]
         ),
     ),
-    Row(api="OffsetCommit", rights=(READ_GROUP, READ_TOPIC), request=_offsets),
+    Row(api="OffsetCommit", permissions=(READ_GROUP, READ_TOPIC), request=_offsets),
     Row(
         api="OffsetFetch",
-        rights=(DESCRIBE_GROUP, DESCRIBE_TOPIC),
+        permissions=(DESCRIBE_GROUP, DESCRIBE_TOPIC),
         request=lambda r: messages.OffsetFetchRequest(group_id=r.name, partitions=[_partition(r)]),
     ),
     Row(
         api="OffsetDelete",
-        rights=(DELETE_GROUP, READ_TOPIC),
+        permissions=(DELETE_GROUP, READ_TOPIC),
         request=lambda r: messages.OffsetDeleteRequest(group_id=r.name, partitions=[_partition(r)]),
     ),
-    Row(api="ListGroups", rights=(DESCRIBE_GROUP,), request=lambda _: messages.ListGroupsRequest(), lists=True),
+    Row(api="ListGroups", permissions=(DESCRIBE_GROUP,), request=lambda _: messages.ListGroupsRequest(), lists=True),
     Row(
         api="DescribeGroups",
-        rights=(DESCRIBE_GROUP,),
+        permissions=(DESCRIBE_GROUP,),
         request=lambda r: messages.DescribeGroupsRequest(group_ids=[r.name]),
     ),
     Row(
         api="DeleteGroups",
-        rights=(DELETE_GROUP,),
+        permissions=(DELETE_GROUP,),
         request=lambda r: messages.DeleteGroupsRequest(group_ids=[r.name]),
     ),
     Row(
         api="DescribeShareGroupOffsets",
-        rights=(DESCRIBE_GROUP, DESCRIBE_TOPIC),
+        permissions=(DESCRIBE_GROUP, DESCRIBE_TOPIC),
         request=lambda r: shares.DescribeShareGroupOffsetsRequest(group_id=r.name, partitions=[_partition(r)]),
         is_of_empty_share_group=True,
     ),
     Row(
         api="AlterShareGroupOffsets",
-        rights=(READ_GROUP, READ_TOPIC),
+        permissions=(READ_GROUP, READ_TOPIC),
         request=lambda r: shares.AlterShareGroupOffsetsRequest(
             group_id=r.name, partitions=[shares.SharePartitionReset(topic=r.name)]
         ),
@@ -444,16 +455,18 @@ GRPC_CALLS: Final = (
     ),
     Row(
         api="DeleteShareGroupOffsets",
-        rights=(DELETE_GROUP, READ_TOPIC),
+        permissions=(DELETE_GROUP, READ_TOPIC),
         request=lambda r: shares.DeleteShareGroupOffsetsRequest(group_id=r.name, topics=[r.name]),
         is_of_empty_share_group=True,
     ),
-    Row(api="Publish", rights=(WRITE_TOPIC,), request=lambda r: {"topic": r.name, "records": [{"value": b"plain"}]}),
-    Row(api="Read", rights=(READ_TOPIC,), request=lambda r: {"topic": r.name}),
+    Row(
+        api="Publish", permissions=(WRITE_TOPIC,), request=lambda r: {"topic": r.name, "records": [{"value": b"plain"}]}
+    ),
+    Row(api="Read", permissions=(READ_TOPIC,), request=lambda r: {"topic": r.name}),
     Row(
         api="TakeJobs",
         is_of_share_group=True,
-        rights=(READ_GROUP, READ_TOPIC),
+        permissions=(READ_GROUP, READ_TOPIC),
         request=lambda r: {"subscription": {"group": r.name, "topics": [r.name]}},
     ),
 )

@@ -40,5 +40,5 @@ async def outcomes_of_klamm(cluster: LocalCluster) -> tuple[Outcomes, Outcomes]:
 
 
 def new_cluster() -> LocalCluster:
-    """One node with users and rights."""
+    """One node with users and permissions."""
     return LocalCluster(1, 1, combined=True, secure=True, broker_config=_SETTINGS)

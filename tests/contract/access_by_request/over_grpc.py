@@ -1,4 +1,4 @@
-"""Calls every gRPC method: without a login, with a forged token, and with more and more rights.
+"""Calls every gRPC method: without a login, with a forged token, and with more and more permissions.
 
 A login over gRPC is a call of its own (`Login`), and its token goes with all others. So a client with a wrong password
 has no token. The best that it can do is to make one itself.
@@ -19,14 +19,14 @@ from contract.access_by_request.kafka_requests import MECHANISM
 from contract.access_by_request.preparation import NOBODY, PASSWORD, user_of
 from contract.access_by_request.row import (
     ABSENT,
-    ALL_RIGHTS,
+    ALL_PERMISSIONS,
     ANSWERED,
     CLOSED,
     DESCRIBE_TOPIC,
     IDEMPOTENT_WRITE,
     LEFT_OUT,
     NO_LOGIN,
-    NO_RIGHT,
+    NO_PERMISSION,
     NOTHING,
     WRONG_PASSWORD,
     Outcomes,
@@ -84,10 +84,10 @@ async def outcomes(address: str, security: Security, resources: Mapping[str, Res
         metadata_by_state = {
             NO_LOGIN: (),
             WRONG_PASSWORD: (("authorization", f"Bearer {_forged_token()}"),),
-            NO_RIGHT: await _log_in(channel, security, NOBODY),
+            NO_PERMISSION: await _log_in(channel, security, NOBODY),
         }
-        metadata_by_state[ABSENT] = metadata_by_state[NO_RIGHT]
-        known = methods(await _services(channel, metadata_by_state[NO_RIGHT]))
+        metadata_by_state[ABSENT] = metadata_by_state[NO_PERMISSION]
+        known = methods(await _services(channel, metadata_by_state[NO_PERMISSION]))
         assert known.keys() == {row.api for row in CALLS}, "each method that the broker has needs a row, and no other"
         found: dict[str, dict[str, str]] = {row.name: {} for row in CALLS}
 
@@ -100,15 +100,15 @@ async def outcomes(address: str, security: Security, resources: Mapping[str, Res
                 password = "wrong" if state == WRONG_PASSWORD else PASSWORD
                 metadata += cast(Metadata, LoginMessage("PLAIN", f"\0{NOBODY}\0{password}".encode()).metadata())
             outcome = await _outcome(channel, known[row.api], row, request, metadata)
-            if state == ALL_RIGHTS and row.api == "GetMetadata" and not row.has_topic:
+            if state == ALL_PERMISSIONS and row.api == "GetMetadata" and not row.has_topic:
                 outcome = await _once_created(outcome, channel, known[row.api], row, metadata)
             found[row.name][state] = outcome
 
         (last,) = (row for row in CALLS if row.api == "ReplaceSecret")  # it ends all logins
         sent = [(row, state) for row in CALLS for state in row.states]
-        await asyncio.gather(*(call(row, state) for row, state in sent if state != ALL_RIGHTS))
-        await asyncio.gather(*(call(row, state) for row, state in sent if state == ALL_RIGHTS and row is not last))
-        await call(last, ALL_RIGHTS)
+        await asyncio.gather(*(call(row, state) for row, state in sent if state != ALL_PERMISSIONS))
+        await asyncio.gather(*(call(row, state) for row, state in sent if state == ALL_PERMISSIONS and row is not last))
+        await call(last, ALL_PERMISSIONS)
         return found
 
 
@@ -197,17 +197,17 @@ async def _call(channel: grpc.aio.Channel, method: MethodDescriptor, request: An
 
 
 def _check_refusal(row: Row, code: int | None, text: str) -> None:
-    """Checks that a refusal names the user, and one of the row's rights with its resource."""
+    """Checks that a refusal names the user, and one of the row's permissions with its resource."""
     if code not in REFUSED_RESOURCE:
         return
     assert "User:" in text, f"{row.name}: {text!r}"
     checked_first = {"InitProducerId": [IDEMPOTENT_WRITE], "DescribeProducers": [DESCRIBE_TOPIC]}
     expected = [
-        refusal_text("", right.operation, right.resource_type, name)
-        for right in (*row.rights, *checked_first.get(row.api, ()))
+        refusal_text("", permission.operation, permission.resource_type, name)
+        for permission in (*row.permissions, *checked_first.get(row.api, ()))
         for name in (row.name, NOTHING.name)
     ]
-    assert not row.rights or any(words in text for words in expected), f"{row.name}: {text!r}"
+    assert not row.permissions or any(words in text for words in expected), f"{row.name}: {text!r}"
 
 
 def _errors_in(row: Row, message: Message) -> Iterator[int]:

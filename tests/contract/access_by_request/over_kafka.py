@@ -1,4 +1,4 @@
-"""Sends every request over Kafka's protocol: without a login, with a wrong password, and with more and more rights."""
+"""Sends every request over Kafka's protocol: without a login, with a wrong password, and with growing permissions."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from contract.access_by_request.kafka_requests import MECHANISM
 from contract.access_by_request.preparation import NOBODY, PASSWORD, errors_in, newest, user_of
 from contract.access_by_request.row import (
     ABSENT,
-    ALL_RIGHTS,
+    ALL_PERMISSIONS,
     ANSWERED,
     CLOSED,
     LEFT_OUT,
     NO_LOGIN,
-    NO_RIGHT,
+    NO_PERMISSION,
     NOTHING,
     WRONG_PASSWORD,
     Outcomes,
@@ -80,13 +80,13 @@ async def outcomes(listener: Listener, rows: Sequence[Row], resources: Mapping[s
 
     async with listener.log_in(NOBODY, PASSWORD) as client:  # the same for all, because logins take most of the time
         for row in rows:
-            if row.rights:
-                for state, about in ((NO_RIGHT, resources[row.name]), (ABSENT, NOTHING)):
+            if row.permissions:
+                for state, about in ((NO_PERMISSION, resources[row.name]), (ABSENT, NOTHING)):
                     _send(client, row, about)
                     found[row.name][state] = await _read(client, row)
     rest = [(row, state) for row in rows for state in row.states if state not in found[row.name]]
-    await asyncio.gather(*(send(row, state) for row, state in rest if state != ALL_RIGHTS))
-    await asyncio.gather(*(send(row, state) for row, state in rest if state == ALL_RIGHTS))
+    await asyncio.gather(*(send(row, state) for row, state in rest if state != ALL_PERMISSIONS))
+    await asyncio.gather(*(send(row, state) for row, state in rest if state == ALL_PERMISSIONS))
     return found
 
 

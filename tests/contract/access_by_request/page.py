@@ -11,9 +11,9 @@ from contract.access_by_request.kafka_requests import KAFKA_REQUESTS
 from contract.access_by_request.over_grpc import CALLS
 from contract.access_by_request.row import (
     ABSENT,
-    ALL_RIGHTS,
+    ALL_PERMISSIONS,
     NO_LOGIN,
-    NO_RIGHT,
+    NO_PERMISSION,
     WRONG_PASSWORD,
     Outcomes,
     Row,
@@ -26,7 +26,6 @@ OF_KAFKA: Final = PAGE.with_suffix(".json")
 """The outcomes of Apache Kafka, because not every machine that runs the tests has Java."""
 
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
-_LABELS: Final = {NO_RIGHT: "no permission", ALL_RIGHTS: "with the permissions"}
 """The page's words for the keys of the recorded outcomes."""
 
 REASONS: Final[Mapping[str, str]] = {
@@ -101,20 +100,20 @@ def _table(kind: str, rows: Sequence[Row], outcomes: Outcomes) -> str:
     def cells(row: Row) -> Iterator[str]:
         found = outcomes[row.name]
         yield _title(row)
-        yield ", ".join(map(str, row.rights)) or "none"
-        yield from (found[state] for state in (NO_LOGIN, WRONG_PASSWORD, NO_RIGHT))
-        yield found[ALL_RIGHTS if row.rights else NO_RIGHT]
+        yield ", ".join(map(str, row.permissions)) or "none"
+        yield from (found[state] for state in (NO_LOGIN, WRONG_PASSWORD, NO_PERMISSION))
+        yield found[ALL_PERMISSIONS if row.permissions else NO_PERMISSION]
 
-    header = (kind, "permissions", NO_LOGIN, WRONG_PASSWORD, _LABELS[NO_RIGHT], _LABELS[ALL_RIGHTS])
+    header = (kind, "permissions", NO_LOGIN, WRONG_PASSWORD, NO_PERMISSION, ALL_PERMISSIONS)
     return _lines(header, (list(cells(row)) for row in rows))
 
 
 def _several(rows: Sequence[Row], outcomes: Outcomes) -> str:
     lines = (
-        (_title(row), str(right), outcomes[row.name][without(right)])
+        (_title(row), str(permission), outcomes[row.name][without(permission)])
         for row in rows
-        if len(row.rights) > 1
-        for right in row.rights
+        if len(row.permissions) > 1
+        for permission in row.permissions
     )
     header = ("request", "the missing permission", "response")
     return _lines(header, dict.fromkeys(lines))  # some are the same over gRPC
@@ -125,9 +124,9 @@ def _telling(rows: Sequence[Row], outcomes: Outcomes) -> str:
     return _lines(
         ("request", "it exists", "it does not exist"),
         (
-            (_title(row), outcomes[row.name][NO_RIGHT], outcomes[row.name][ABSENT])
+            (_title(row), outcomes[row.name][NO_PERMISSION], outcomes[row.name][ABSENT])
             for row in rows
-            if row.rights and outcomes[row.name][NO_RIGHT] != outcomes[row.name][ABSENT]
+            if row.permissions and outcomes[row.name][NO_PERMISSION] != outcomes[row.name][ABSENT]
         ),
     )
 
@@ -135,8 +134,5 @@ def _telling(rows: Sequence[Row], outcomes: Outcomes) -> str:
 def _differences(found: Sequence[Difference]) -> str:
     return _lines(
         ("request", "client", "Klamm", "Apache Kafka", "reason"),
-        (
-            (_title(row), _LABELS.get(state, state), ours, theirs, REASONS[row.name])
-            for row, state, ours, theirs in found
-        ),
+        ((_title(row), state, ours, theirs, REASONS[row.name]) for row, state, ours, theirs in found),
     )

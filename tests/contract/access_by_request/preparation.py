@@ -17,7 +17,7 @@ from contract.access_by_request.kafka_requests import (
     share_reset,
     streams_join,
 )
-from contract.access_by_request.row import ABSENT, NO_RIGHT, UNUSED_ID, Resources, Right, Row
+from contract.access_by_request.row import ABSENT, NO_PERMISSION, UNUSED_ID, RequiredPermission, Resources, Row
 from harness.kafka_client import KEYS, KafkaClient
 from harness.kafka_handlers import request_of
 from harness.waiting import WAIT_S
@@ -27,7 +27,7 @@ from klamm.proto.errors import ErrorCode
 
 PASSWORD: Final = "a-long-secret"
 NOBODY: Final = "nobody"
-"""The user without any right."""
+"""The user without any permission."""
 
 _SALT: Final = b"salt"
 _ITERATIONS: Final = 4096
@@ -63,8 +63,8 @@ def errors_in(message: Any) -> Iterator[int]:
 
 
 def user_of(row: Row, state: str) -> str:
-    """The user that has exactly the rights of this state."""
-    return NOBODY if state in (NO_RIGHT, ABSENT) else f"{row.name}-{row.states.index(state)}"
+    """The user that has exactly the permissions of this state."""
+    return NOBODY if state in (NO_PERMISSION, ABSENT) else f"{row.name}-{row.states.index(state)}"
 
 
 async def prepare(admin: KafkaClient, rows: Sequence[Row]) -> dict[str, Resources]:
@@ -89,7 +89,7 @@ async def prepare(admin: KafkaClient, rows: Sequence[Row]) -> dict[str, Resource
 
 
 def _needs(row: Row, resource_type: ResourceType) -> bool:
-    return any(right.resource_type is resource_type for right in row.rights)
+    return any(permission.resource_type is resource_type for permission in row.permissions)
 
 
 async def _when_ready(client: KafkaClient, api: str, fields: Mapping[str, Any], version: int | None = None) -> Any:
@@ -151,27 +151,27 @@ async def _join(admin: KafkaClient, name: str) -> None:
 
 
 async def _create_users(admin: KafkaClient, rows: Iterable[Row]) -> None:
-    users: dict[str, tuple[Row, tuple[Right, ...]]] = {}
+    users: dict[str, tuple[Row, tuple[RequiredPermission, ...]]] = {}
     for row in rows:
-        for state, of_state in row.rights_by_state():
+        for state, of_state in row.permissions_by_state():
             users[user_of(row, state)] = row, of_state
     salted = hashlib.pbkdf2_hmac("sha256", PASSWORD.encode(), _SALT, _ITERATIONS)
     credential = {"mechanism": _SCRAM_SHA_256, "iterations": _ITERATIONS, "salt": _SALT, "salted_password": salted}
     upsertions = [{"name": user, **credential} for user in users]
     await _when_ready(admin, "alter_user_scram_credentials", {"upsertions": upsertions})
-    acls = [_acl(user, right, row) for user, (row, of_state) in users.items() for right in of_state]
+    acls = [_acl(user, permission, row) for user, (row, of_state) in users.items() for permission in of_state]
     await _when_ready(admin, "create_acls", {"creations": acls})
     await _await_acl(admin, acls[-1])
 
 
-def _acl(user: str, right: Right, row: Row) -> dict[str, Any]:
+def _acl(user: str, permission: RequiredPermission, row: Row) -> dict[str, Any]:
     return {
-        "resource_type": int(right.resource_type),
-        "resource_name": right.resource_name(row),
+        "resource_type": int(permission.resource_type),
+        "resource_name": permission.resource_name(row),
         "resource_pattern_type": int(PatternType.LITERAL),
         "principal": f"User:{user}",
         "host": "*",
-        "operation": int(right.operation),
+        "operation": int(permission.operation),
         "permission_type": int(Permission.ALLOW),
     }
 

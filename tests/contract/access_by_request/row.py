@@ -1,4 +1,4 @@
-"""What one line of docs/reference/access-by-request.md stands for: a request, and exactly the rights that it needs."""
+"""One line of docs/reference/access-by-request.md: a request, and exactly the permissions that it needs."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from klamm.proto.errors import ErrorCode
 
 NO_LOGIN: Final = "no login"
 WRONG_PASSWORD: Final = "wrong password"
-NO_RIGHT: Final = "no right"
-ABSENT: Final = "no right, unknown name"
-ALL_RIGHTS: Final = "with the rights"
+NO_PERMISSION: Final = "no permission"
+ABSENT: Final = "no permission, unknown name"
+ALL_PERMISSIONS: Final = "with the permissions"
 
 UNUSED_ID: Final = UUID("6ba7b810-9dad-41d1-80b4-00c04fd430c8")
 """Of no topic, and of no client."""
@@ -35,7 +35,7 @@ _RESOURCES: Final = {
 }
 
 
-class Right(NamedTuple):
+class RequiredPermission(NamedTuple):
     """One ACL, for the resource that is named after the row."""
 
     operation: Operation
@@ -69,7 +69,7 @@ class Row:
 
     api: str  # kio's name of the API, or the name of the gRPC method
     case: str = ""  # tells the rows of an API from each other
-    rights: tuple[Right, ...] = ()
+    permissions: tuple[RequiredPermission, ...] = ()
     request: Callable[[Resources], Any]
     version: int | None = None  # None: the newest one that Klamm supports
     is_of_share_group: bool = False  # its group is a share group with a member, and has no committed offset
@@ -85,52 +85,52 @@ class Row:
     @property
     def states(self) -> tuple[str, ...]:
         """Every state in which the request is sent, in the order of the page."""
-        return (NO_LOGIN, WRONG_PASSWORD, *(state for state, _ in self.rights_by_state()))
+        return (NO_LOGIN, WRONG_PASSWORD, *(state for state, _ in self.permissions_by_state()))
 
-    def rights_by_state(self) -> Iterator[tuple[str, tuple[Right, ...]]]:
-        """The states of a client that has logged in, with its rights. Each right is left out once.
+    def permissions_by_state(self) -> Iterator[tuple[str, tuple[RequiredPermission, ...]]]:
+        """The states of a client that has logged in, with its permissions. Each permission is left out once.
 
-        The state with all rights is the last one: only its request may change something.
+        The state with all permissions is the last one: only its request may change something.
         """
-        yield NO_RIGHT, ()
-        if self.rights:
+        yield NO_PERMISSION, ()
+        if self.permissions:
             yield ABSENT, ()
-        if len(self.rights) > 1:
-            for missing in self.rights:
-                yield without(missing), tuple(right for right in self.rights if right != missing)
-        if self.rights:
-            yield ALL_RIGHTS, self.rights
+        if len(self.permissions) > 1:
+            for missing in self.permissions:
+                yield without(missing), tuple(permission for permission in self.permissions if permission != missing)
+        if self.permissions:
+            yield ALL_PERMISSIONS, self.permissions
 
 
-def without(right: Right) -> str:
-    """The state of a client that has all rights but this one."""
-    return f"without {right}"
+def without(permission: RequiredPermission) -> str:
+    """The state of a client that has all permissions but this one."""
+    return f"without {permission}"
 
 
-CLUSTER_ACTION: Final = Right(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
-ALTER_CLUSTER: Final = Right(Operation.ALTER, ResourceType.CLUSTER)
-ALTER_CLUSTER_CONFIGS: Final = Right(Operation.ALTER_CONFIGS, ResourceType.CLUSTER)
-DESCRIBE_CLUSTER: Final = Right(Operation.DESCRIBE, ResourceType.CLUSTER)
-DESCRIBE_CLUSTER_CONFIGS: Final = Right(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER)
-IDEMPOTENT_WRITE: Final = Right(Operation.IDEMPOTENT_WRITE, ResourceType.CLUSTER)
+CLUSTER_ACTION: Final = RequiredPermission(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+ALTER_CLUSTER: Final = RequiredPermission(Operation.ALTER, ResourceType.CLUSTER)
+ALTER_CLUSTER_CONFIGS: Final = RequiredPermission(Operation.ALTER_CONFIGS, ResourceType.CLUSTER)
+DESCRIBE_CLUSTER: Final = RequiredPermission(Operation.DESCRIBE, ResourceType.CLUSTER)
+DESCRIBE_CLUSTER_CONFIGS: Final = RequiredPermission(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER)
+IDEMPOTENT_WRITE: Final = RequiredPermission(Operation.IDEMPOTENT_WRITE, ResourceType.CLUSTER)
 
-ALTER_TOPIC: Final = Right(Operation.ALTER, ResourceType.TOPIC)
-ALTER_TOPIC_CONFIGS: Final = Right(Operation.ALTER_CONFIGS, ResourceType.TOPIC)
-CREATE_TOPIC: Final = Right(Operation.CREATE, ResourceType.TOPIC)
-DELETE_TOPIC: Final = Right(Operation.DELETE, ResourceType.TOPIC)
-DESCRIBE_TOPIC: Final = Right(Operation.DESCRIBE, ResourceType.TOPIC)
-DESCRIBE_TOPIC_CONFIGS: Final = Right(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC)
-READ_TOPIC: Final = Right(Operation.READ, ResourceType.TOPIC)
-WRITE_TOPIC: Final = Right(Operation.WRITE, ResourceType.TOPIC)
+ALTER_TOPIC: Final = RequiredPermission(Operation.ALTER, ResourceType.TOPIC)
+ALTER_TOPIC_CONFIGS: Final = RequiredPermission(Operation.ALTER_CONFIGS, ResourceType.TOPIC)
+CREATE_TOPIC: Final = RequiredPermission(Operation.CREATE, ResourceType.TOPIC)
+DELETE_TOPIC: Final = RequiredPermission(Operation.DELETE, ResourceType.TOPIC)
+DESCRIBE_TOPIC: Final = RequiredPermission(Operation.DESCRIBE, ResourceType.TOPIC)
+DESCRIBE_TOPIC_CONFIGS: Final = RequiredPermission(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC)
+READ_TOPIC: Final = RequiredPermission(Operation.READ, ResourceType.TOPIC)
+WRITE_TOPIC: Final = RequiredPermission(Operation.WRITE, ResourceType.TOPIC)
 
-ALTER_GROUP_CONFIGS: Final = Right(Operation.ALTER_CONFIGS, ResourceType.GROUP)
-DELETE_GROUP: Final = Right(Operation.DELETE, ResourceType.GROUP)
-DESCRIBE_GROUP: Final = Right(Operation.DESCRIBE, ResourceType.GROUP)
-DESCRIBE_GROUP_CONFIGS: Final = Right(Operation.DESCRIBE_CONFIGS, ResourceType.GROUP)
-READ_GROUP: Final = Right(Operation.READ, ResourceType.GROUP)
+ALTER_GROUP_CONFIGS: Final = RequiredPermission(Operation.ALTER_CONFIGS, ResourceType.GROUP)
+DELETE_GROUP: Final = RequiredPermission(Operation.DELETE, ResourceType.GROUP)
+DESCRIBE_GROUP: Final = RequiredPermission(Operation.DESCRIBE, ResourceType.GROUP)
+DESCRIBE_GROUP_CONFIGS: Final = RequiredPermission(Operation.DESCRIBE_CONFIGS, ResourceType.GROUP)
+READ_GROUP: Final = RequiredPermission(Operation.READ, ResourceType.GROUP)
 
-DESCRIBE_ID: Final = Right(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID)
-WRITE_ID: Final = Right(Operation.WRITE, ResourceType.TRANSACTIONAL_ID)
+DESCRIBE_ID: Final = RequiredPermission(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID)
+WRITE_ID: Final = RequiredPermission(Operation.WRITE, ResourceType.TRANSACTIONAL_ID)
 
 
 def names_of(errors: Set[int]) -> str:

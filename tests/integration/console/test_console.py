@@ -293,7 +293,7 @@ def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
     visit(cluster, test)
 
 
-def test_visitors_of_a_secure_cluster_log_in_with_their_own_rights() -> None:
+def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> None:
     with LocalCluster(brokers=1, controllers=1, secure=True) as cluster:
         settings = cluster.client_settings("klamm")
         with Producer(**cluster.client_settings("klamm", "admin")) as producer:

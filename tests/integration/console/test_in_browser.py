@@ -681,7 +681,7 @@ def test_a_replica_that_lacks_records_is_elected(browser: Browser, klamm: Kit, t
     assert (ledger.leader(), [record.text for record in ledger.records()]) == (follower, ["on both"])
 
 
-def test_buttons_have_the_rights_of_the_visitor(browser: Browser, tmp_path: Path) -> None:
+def test_buttons_have_the_permissions_of_the_visitor(browser: Browser, tmp_path: Path) -> None:
     """The console itself is started with the login of the administrator."""
     with LocalCluster(brokers=1, controllers=1, secure=True) as cluster:
         settings = cluster.client_settings("klamm", "admin")

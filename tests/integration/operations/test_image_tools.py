@@ -108,8 +108,8 @@ def test_a_new_user_writes_and_reads_what_its_acls_allow(shell: Shell) -> None:
     user = "kafka-configs --entity-type users --entity-name ann"
     shell(f"{user} --alter --add-config SCRAM-SHA-256=[iterations=4097,password=a,b],SCRAM-SHA-512=[password=a,b]")
     assert "SCRAM-SHA-256=iterations=4097" in shell(f"{user} --describe")
-    rights = "--allow-principal User:ann --topic orders"
-    shell(f"kafka-acls --add {rights} --producer --consumer --group readers")
+    permissions = "--allow-principal User:ann --topic orders"
+    shell(f"kafka-acls --add {permissions} --producer --consumer --group readers")
     assert "(principal=User:ann, host=*, operation=WRITE, permissionType=ALLOW)" in shell("kafka-acls --list")
 
     shell.log_in(jaas("ann", "a,b") | {"sasl.mechanism": "PLAIN"})
@@ -123,8 +123,8 @@ def test_a_new_user_writes_and_reads_what_its_acls_allow(shell: Shell) -> None:
     assert shell("kafka-consumer-groups --list") == "readers\n"
 
     shell.log_in({})
-    assert "nothing was removed" in shell(f"kafka-acls --remove {rights} --operation Write", code=1)
-    shell(f"kafka-acls --remove {rights} --operation Write", "y\n")
+    assert "nothing was removed" in shell(f"kafka-acls --remove {permissions} --operation Write", code=1)
+    shell(f"kafka-acls --remove {permissions} --operation Write", "y\n")
     wait_for(lambda: "WRITE" not in shell("kafka-acls --list --topic orders"))
     shell.log_in(jaas("ann", "a,b"))
     assert "Authorization" in shell("kafka-console-producer --topic orders", "4\n", code=1)

@@ -1,4 +1,4 @@
-"""`Admin.ensure_queue` on three real brokers: its defaults, what it leaves alone, races, and rights."""
+"""`Admin.ensure_queue` on three real brokers: its defaults, what it leaves alone, races, and permissions."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ def test_a_refused_queue_leaves_no_topic(klamm: Kit) -> None:
         assert not [topic for topic in admin.list_topics() if "mails" in topic]
 
 
-@pytest.mark.parametrize("right", ["read", "write"])
-def test_the_rights_to_use_a_queue_suffice_once_it_exists(secure_cluster: LocalCluster, right: str) -> None:
+@pytest.mark.parametrize("permission", ["read", "write"])
+def test_the_permissions_to_use_a_queue_suffice_once_it_exists(secure_cluster: LocalCluster, permission: str) -> None:
     name = f"queue-{uuid4().hex[:8]}"
-    resources: dict[str, Any] = {"topic": name, "group": name} if right == "read" else {"topic": name}
-    secure_cluster.allow("app", right, **resources)
+    resources: dict[str, Any] = {"topic": name, "group": name} if permission == "read" else {"topic": name}
+    secure_cluster.allow("app", permission, **resources)
     with (
         Admin(**secure_cluster.client_settings("klamm")) as app,
         Admin(**secure_cluster.client_settings("klamm", "admin")) as admin,

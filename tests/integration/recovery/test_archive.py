@@ -60,7 +60,7 @@ QUOTAS = [
     ClientQuota({"client-id": None, "user": "ann"}, {"producer_byte_rate": 1e6, "request_percentage": 12.5}),
 ]
 SETTINGS = {"retention.ms": "1000000000000", "cleanup.policy": "compact"}
-RIGHTS = {
+PERMISSIONS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
 }
@@ -68,7 +68,9 @@ RIGHTS = {
 
 def new_cluster() -> LocalCluster:
     often = {"log.retention.check.interval.ms": "100"}
-    return LocalCluster(brokers=1, controllers=1, combined=True, broker_config=RIGHTS | often, controller_config=RIGHTS)
+    return LocalCluster(
+        brokers=1, controllers=1, combined=True, broker_config=PERMISSIONS | often, controller_config=PERMISSIONS
+    )
 
 
 @pytest.fixture(scope="module")
@@ -147,7 +149,7 @@ def test_everything_comes_back_and_nothing_twice(source: str, tmp_path: Path, mo
         monkeypatch.undo()
         restored = asyncio.run(restore(tmp_path, bootstrap_servers=servers))
         assert (restored.records, restored.groups, restored.acls, restored.quotas) == (55, 1, 0, 2)
-        assert restored.rights_left_out == ["user 'ann'"], "the ACL came before the records"
+        assert restored.permissions_left_out == ["user 'ann'"], "the ACL came before the records"
         assert content(servers) == content(source)
         with Admin(bootstrap_servers=servers) as admin:
             offsets = {name: each.offset for name, each in admin.list_consumer_group_offsets("billing").items()}
@@ -338,7 +340,7 @@ def test_a_backup_does_not_wait_for_records_that_cannot_come(
 
 
 @pytest.mark.hole("19-restored-permissions")
-def test_a_restore_brings_back_no_rights_unasked(tmp_path: Path) -> None:
+def test_a_restore_brings_back_no_permissions_unasked(tmp_path: Path) -> None:
     with new_cluster() as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         servers = cluster.bootstrap_servers
         admin.create_acls([RULE])
@@ -353,9 +355,9 @@ def test_a_restore_brings_back_no_rights_unasked(tmp_path: Path) -> None:
         unasked = asyncio.run(restore(tmp_path, bootstrap_servers=servers))
         assert (admin.describe_acls(), admin.describe_user_scram_credentials()) == ([], [])
         assert admin.describe_client_quotas() == [lowered]
-        asked = asyncio.run(restore(tmp_path, with_rights=True, bootstrap_servers=servers))
+        asked = asyncio.run(restore(tmp_path, with_permissions=True, bootstrap_servers=servers))
         assert (admin.describe_acls(), admin.describe_client_quotas()) == ([RULE], QUOTAS[:1])
-        assert asked.rights_back == unasked.rights_left_out == ["user 'ann'", f"ACL {str(RULE)!r}"]
+        assert asked.permissions_back == unasked.permissions_left_out == ["user 'ann'", f"ACL {str(RULE)!r}"]
 
 
 def test_a_backup_in_another_format_is_refused_and_left_as_it_is(
@@ -379,7 +381,7 @@ def test_users_log_in_with_their_old_passwords(source: str, tmp_path: Path) -> N
     assert "credentials.json is from an earlier backup, and stays" in later.stdout
     with LocalCluster(brokers=1, controllers=1, combined=True, secure=True) as target:
         admin = target.client_settings("klamm", "admin")
-        restored = asyncio.run(restore(tmp_path, with_rights=True, **admin))
+        restored = asyncio.run(restore(tmp_path, with_permissions=True, **admin))
         assert (restored.passwords, restored.users) == (1, [])
         ann = admin | {"sasl_plain_username": "ann", "sasl_plain_password": "secret"}
         for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
@@ -392,7 +394,7 @@ def test_users_log_in_with_their_old_passwords(source: str, tmp_path: Path) -> N
         with Admin(**admin) as client:
             client.set_password("ann", "newer")
         assert (
-            asyncio.run(restore(tmp_path, with_rights=True, **admin)).passwords == 0
+            asyncio.run(restore(tmp_path, with_permissions=True, **admin)).passwords == 0
         )  # a password that was changed stays
         with Admin(**ann | {"sasl_plain_password": "newer"}) as client:
             client.check_connection()
@@ -402,10 +404,10 @@ def test_users_log_in_with_their_old_passwords(source: str, tmp_path: Path) -> N
         with Admin(**admin) as client:
             for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
                 client.delete_password("ann", mechanism)
-        assert asyncio.run(restore(tmp_path, with_rights=True, **admin)).passwords == 0
+        assert asyncio.run(restore(tmp_path, with_permissions=True, **admin)).passwords == 0
 
 
-def test_a_backup_without_some_rights_says_what_it_lacks(tmp_path: Path) -> None:
+def test_a_backup_without_some_permissions_says_what_it_lacks(tmp_path: Path) -> None:
     with LocalCluster(brokers=1, controllers=1, combined=True, secure=True) as cluster:
         app, settings = cluster.client_settings("klamm"), cluster.client_settings("klamm", "admin")
         with pytest.raises(
@@ -417,7 +419,7 @@ def test_a_backup_without_some_rights_says_what_it_lacks(tmp_path: Path) -> None
             admin.create_topics([NewTopic("open", 1, 1), NewTopic("secret", 1, 1)])
             producer.send("open", b"record").get()
             producer.send("secret", b"record").get()
-            rights = {
+            permissions = {
                 (ResourceType.CLUSTER, CLUSTER_NAME): (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS),
                 (ResourceType.GROUP, "*"): (Operation.DESCRIBE,),
                 (ResourceType.TOPIC, "*"): (Operation.DESCRIBE_CONFIGS,),
@@ -426,7 +428,7 @@ def test_a_backup_without_some_rights_says_what_it_lacks(tmp_path: Path) -> None
             }
             admin.create_acls(
                 AccessControlEntry(kind, PatternType.LITERAL, name, "User:app", "*", operation, Permission.ALLOW)
-                for (kind, name), operations in rights.items()
+                for (kind, name), operations in permissions.items()
                 for operation in operations
             )
         copied = asyncio.run(back_up(tmp_path, **app))

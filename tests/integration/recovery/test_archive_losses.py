@@ -116,11 +116,11 @@ def test_a_restore_leaves_the_retention_of_other_topics_alone(servers: str, admi
 def test_a_restore_does_not_take_a_cluster_for_empty_if_acls_may_hide_its_topics(tmp_path: Path) -> None:
     archive = Archive(tmp_path)
     archive.write(Manifest("another", "2026-01-01T00:00:00+00:00", settings={"log.retention.ms": "60000"}))
-    rights = {
+    permissions = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "allow.everyone.if.no.acl.found": "true",
     }
-    with LocalCluster(1, 1, combined=True, broker_config=rights, controller_config=rights) as target:
+    with LocalCluster(1, 1, combined=True, broker_config=permissions, controller_config=permissions) as target:
         with Admin(bootstrap_servers=target.bootstrap_servers) as admin:
             rule = AccessControlEntry(
                 ResourceType.TOPIC, PatternType.PREFIXED, "team-", "User:ann", "*", Operation.ALL, Permission.ALLOW

@@ -272,7 +272,7 @@ def test_the_problem_of_a_deleted_topic_is_only_its_own(primary: Site, standby: 
     standby.migrate("copy --once", primary, exit_code=1)
     advice = standby.migrate("status --topic invoices", exit_code=1).split("`")[1]
     run_shell(advice, tmp_path, standby.variables)
-    assert standby.admin.describe_topics(["invoices"])[0].is_copy  # a promotion would freeze the rights
+    assert standby.admin.describe_topics(["invoices"])[0].is_copy  # a promotion would freeze the permissions
 
     assert "invoices" not in standby.migrate("promote --force orders")
 

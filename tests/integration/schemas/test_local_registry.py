@@ -17,7 +17,7 @@ from klamm.deploy.machine.standing_cluster import StandingCluster
 from klamm.schemas.registry_client import RegistryClient, RegistryError, RegistrySettings
 
 
-def test_a_secure_cluster_has_instances_with_logins_and_rights_that_keep_their_schemas(tmp_path: Path) -> None:
+def test_a_secure_cluster_has_instances_with_logins_and_permissions_that_keep_their_schemas(tmp_path: Path) -> None:
     with LocalCluster(1, 1, combined=True, secure=True, registry=2, data_folder=tmp_path / "cluster") as cluster:
         assert [url.partition(":")[0] for url in cluster.registry_urls] == ["https", "https"]
         settings = cluster.client_settings("schema-registry")

@@ -139,7 +139,7 @@ def setup(tmp_path_factory: pytest.TempPathFactory, keys_url: str) -> Iterator[S
             yield setup
 
 
-def test_producers_and_consumers_need_only_the_rights_of_their_topic(setup: Setup) -> None:
+def test_producers_and_consumers_need_only_the_permissions_of_their_topic(setup: Setup) -> None:
     shop, billing = setup.user("shop", "write", topic="orders"), setup.user("billing", "read", topic="orders")
     other = setup.user("other", "all", topic="mail")
     context = SerializationContext("orders", MessageField.VALUE)
@@ -185,7 +185,7 @@ def priced(*money_fields: str) -> Any:
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Priced"))
 
 
-def test_producers_share_an_import_and_need_a_right_to_change_it(setup: Setup) -> None:
+def test_producers_share_an_import_and_need_a_permission_to_change_it(setup: Setup) -> None:
     def serialize(user: str, kind: Any) -> bytes | None:
         with setup.confluent(user) as client:
             return ProtobufSerializer(kind, client)(kind(), SerializationContext(user, MessageField.VALUE))
@@ -223,7 +223,7 @@ def test_each_kind_of_login_names_the_same_user_and_can_be_wrong(setup: Setup) -
     wait_for(lambda: setup.ask(ann, *register).status_code == 401, timeout_s=PROMPT_S)
 
 
-def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_right(setup: Setup) -> None:
+def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_permission(setup: Setup) -> None:
     user = setup.user("roaming", "write", topic="hosts")
 
     def status(address: str) -> int:
@@ -282,10 +282,12 @@ def test_it_waits_for_a_cluster_says_so_and_can_be_stopped(tmp_path: Path) -> No
             assert re.match(f"STARTING waiting for the cluster: .*{servers}", process.stdout.readline())
 
 
-def test_users_of_a_password_file_have_the_rights_of_their_names_also_from_a_page(setup: Setup, tmp_path: Path) -> None:
+def test_users_of_a_password_file_have_the_permissions_of_their_names_also_from_a_page(
+    setup: Setup, tmp_path: Path
+) -> None:
     in_cluster, page = setup.user("in-cluster", "write", topic="notes"), "https://ui.example.com"
     setup.shell("klamm acls add --allow-principal User:in-file --topic notes --operation Write")
-    (tmp_path / "users").write_text(f"in-file: {PASSWORD},dev\nno-rights: {PASSWORD},dev")
+    (tmp_path / "users").write_text(f"in-file: {PASSWORD},dev\nno-permissions: {PASSWORD},dev")
     (tmp_path / "jaas").write_text(
         'Users { org.eclipse.jetty.jaas.spi.PropertyFileLoginModule required file="users"; };'
     )
@@ -297,6 +299,6 @@ def test_users_of_a_password_file_have_the_rights_of_their_names_also_from_a_pag
     with started(tmp_path, "klamm registry --config file") as process:
         assert process.stdout is not None
         other = replace(setup, url=re.findall(r"url=(\S+)", process.stdout.readline())[0])
-        for user, status in (("in-file", 200), ("no-rights", 403), (in_cluster, 401), (None, 401)):
+        for user, status in (("in-file", 200), ("no-permissions", 403), (in_cluster, 401), (None, 401)):
             response = other.ask(user, "POST /subjects/notes-value/versions", {"schema": avro("a")}, Origin=page)
             assert (response.status_code, response.headers["Access-Control-Allow-Origin"]) == (status, page)

@@ -78,7 +78,7 @@ def test_a_wrong_topic_is_refused(cluster: LocalCluster, topic: NewTopic, reason
         start_and_stop(cluster, topic.name)
 
 
-def test_the_documented_rights_suffice_unless_the_topic_must_be_changed() -> None:
+def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -> None:
     async def start(arguments: dict[str, Any], topic: str) -> None:
         store = Store(ClusterLog(arguments, topic))
         try:

@@ -250,7 +250,7 @@ def test_a_broker_dies(plain_cluster: LocalCluster, admin: Admin, clients: dict[
         plain_cluster.start_node(victim)
 
 
-def test_rights_and_quotas_hold_for_open_streams(secure_cluster: LocalCluster) -> None:
+def test_permissions_and_quotas_hold_for_open_streams(secure_cluster: LocalCluster) -> None:
     cluster, user = secure_cluster, f"plain-{uuid4().hex[:8]}"
     cluster.add_user(user)
     with Admin(**cluster.client_settings("klamm", "admin")) as admin:

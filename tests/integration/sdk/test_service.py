@@ -99,7 +99,7 @@ def test_an_exit_in_the_handler_commits_only_the_records_before_it(klamm: Kit, o
 
 
 @pytest.mark.parametrize("transactional_id", ["billing-1", None])
-def test_a_missing_right_ends_it_and_blames_no_record(
+def test_a_missing_permission_ends_it_and_blames_no_record(
     klamm: Kit, orders: Consumer, transactional_id: str | None
 ) -> None:
     letters = klamm.topic("dead")

@@ -138,7 +138,7 @@ def test_without_an_authorizer_the_commands_say_what_to_do() -> None:
         assert "authorizer.class.name" in klamm(cluster, "acls", "list", code=1)
 
 
-def test_the_right_to_change_settings_gives_neither_a_login_nor_records() -> None:
+def test_the_permission_to_change_settings_gives_neither_a_login_nor_records() -> None:
     with LocalCluster(1, 1, combined=True, secure=True) as cluster:
         cluster.allow("app", "alter_configs")
         cluster.allow("app", "alter_configs", group="mailers")

@@ -225,7 +225,7 @@ def test_a_controller_that_has_lost_its_disk_is_not_new(
         ("node 2 localhost", None),
     ],
 )
-def test_the_certificate_of_a_server_has_no_rights_of_a_node(
+def test_the_certificate_of_a_server_has_no_permissions_of_a_node(
     nodes: Nodes, tmp_path: Path, command: str, code: grpc.StatusCode | None
 ) -> None:
     """The last case shows that the same call works with a node's certificate."""

@@ -25,7 +25,7 @@ import psutil
 import pytest
 from harness.django_environment import NoPythonForDjangoError, create_django_environment
 from harness.free_ports import free_range
-from harness.least_rights import User, documented_rights
+from harness.least_permissions import User, documented_permissions
 from harness.postgres import NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
 from harness.sample_project import assert_shows, write_files
@@ -138,9 +138,9 @@ assert normalize_json({"pair": (1, 2)}) == {"pair": [1, 2]}
     subprocess.run([site.python, "-c", program], cwd=site.folder, check=True)
 
 
-def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, site: Site) -> None:
-    sender = User(secure_node, site.folder, documented_rights("Enqueueing in Django"))
-    worker = User(secure_node, site.folder, documented_rights("A Django worker"))
+def test_the_permissions_in_the_access_guide_are_enough(secure_node: LocalCluster, site: Site) -> None:
+    sender = User(secure_node, site.folder, documented_permissions("Enqueueing in Django"))
+    worker = User(secure_node, site.folder, documented_permissions("A Django worker"))
     with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
         admin.ensure_queue("default", partitions=1, backoff_ms=0)
     program = "from mails.tasks import send_invoice; send_invoice.enqueue('ann@example.org')"  # it fails twice
@@ -151,9 +151,11 @@ def test_the_rights_in_the_access_guide_are_enough(secure_node: LocalCluster, si
 
 
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluster, site: Site, database: None) -> None:
+def test_the_permissions_of_a_worker_with_results_are_enough(
+    secure_node: LocalCluster, site: Site, database: None
+) -> None:
     sender = User(secure_node, site.folder, [])  # so the task is left to the worker
-    worker = User(secure_node, site.folder, documented_rights("A worker with Django's results"))
+    worker = User(secure_node, site.folder, documented_permissions("A worker with Django's results"))
     with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
         admin.ensure_queue("default", partitions=1, backoff_ms=0)
     site.run("python manage.py migrate")
@@ -168,7 +170,7 @@ def test_the_rights_of_a_worker_with_results_are_enough(secure_node: LocalCluste
 def test_attempts_hold_for_a_worker_that_may_not_change_its_queue(
     secure_node: LocalCluster, site: Site, database: None
 ) -> None:
-    user = User(secure_node, site.folder, documented_rights("A worker with Django's results"))
+    user = User(secure_node, site.folder, documented_permissions("A worker with Django's results"))
     with Admin(**secure_node.client_settings("klamm", "admin")) as admin:
         admin.ensure_queue("default", partitions=1, backoff_ms=0)
     with (site.folder / "more_settings.py").open("a", encoding="utf-8") as settings:

@@ -84,9 +84,9 @@ class AccessOracle:
         self._serve(connection._dispatcher.client.host, lambda: serve(connection, *arguments))
 
     def _start_produce(
-        self, start: Callable[..., Any], service: BrokerService, rights: ClientPartitions, request: Any
+        self, start: Callable[..., Any], service: BrokerService, permissions: ClientPartitions, request: Any
     ) -> Any:
-        return self._serve(rights._client.identity.host, lambda: start(service, rights, request))
+        return self._serve(permissions._client.identity.host, lambda: start(service, permissions, request))
 
     def _serve(self, host: str, work: Callable[[], Any]) -> Any:
         before, self._host = self._host, host
@@ -118,14 +118,14 @@ class AccessOracle:
                 if outcome.error is ErrorCode.NONE:
                     self._check(self._host, Operation.READ, request.topic, is_allowed=True)
 
-    def _asked_to_write(self, refusal: Any, rights: ClientPartitions, topic: str, *_: Any) -> None:
+    def _asked_to_write(self, refusal: Any, permissions: ClientPartitions, topic: str, *_: Any) -> None:
         if refusal is not None and refusal.error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            self._check(rights._client.identity.host, Operation.WRITE, topic, is_allowed=False)
+            self._check(permissions._client.identity.host, Operation.WRITE, topic, is_allowed=False)
             self._log_oracle.denied(current_node_id(), topic)
 
-    def _asked_to_read(self, is_allowed: bool, rights: ClientPartitions, topic: str) -> None:
+    def _asked_to_read(self, is_allowed: bool, permissions: ClientPartitions, topic: str) -> None:
         if not is_allowed:
-            self._check(rights._client.identity.host, Operation.READ, topic, is_allowed=False)
+            self._check(permissions._client.identity.host, Operation.READ, topic, is_allowed=False)
 
     def _check(self, host: str, operation: Operation, topic: str, *, is_allowed: bool) -> None:
         """The broker whose code is running has allowed or refused something."""

@@ -97,7 +97,7 @@ class LogOracle:
         self._refused.add((broker_id, partition, producer_id, producer_epoch))
 
     def denied(self, broker_id: int, topic: str) -> None:
-        """A broker refused a client's batches for lack of a right, which are not parsed for that. See `refused`."""
+        """A broker refused a client's batches for lack of a permission, without parsing them. See `refused`."""
         self._denied.add((broker_id, topic))
 
     def _check_sequence(self, broker_id: int, partition: TopicIdPartition, log: ReplicaLog, batch: Batch) -> None:

@@ -1,4 +1,4 @@
-"""Rights of clients that change while they write and read."""
+"""Permissions of clients that change while they write and read."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CHANGES = ((200, "forbid"), (900, "permit"), (1_200, "forbid"), (1_300, "forbid"
 
 
 @pytest.mark.rules("29")
-def test_rights_that_change_under_load_count_at_once() -> None:
+def test_permissions_that_change_under_load_count_at_once() -> None:
     """The oracle judges each write and read of several clients. At the end, nothing is lost."""
     drawn, random = draw(3), Random(3)
     plan = replace(
@@ -27,10 +27,10 @@ def test_rights_that_change_under_load_count_at_once() -> None:
     assert outcome.acked
 
 
-def test_some_seeds_change_rights_and_the_others_have_no_authorizer() -> None:
+def test_some_seeds_change_permissions_and_the_others_have_no_authorizer() -> None:
     plans = [draw(seed) for seed in range(200)]
-    with_rights = [plan for plan in plans if plan.has_rights]
-    assert 20 < len(with_rights) < 60
+    with_permissions = [plan for plan in plans if plan.has_permissions]
+    assert 20 < len(with_permissions) < 60
     for plan in plans:
         kinds = {fault.kind for fault in plan.faults}
-        assert ("forbid" in kinds and "permit" in kinds) is plan.has_rights
+        assert ("forbid" in kinds and "permit" in kinds) is plan.has_permissions

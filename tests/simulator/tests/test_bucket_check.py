@@ -55,7 +55,7 @@ def test_the_brokers_agree_on_one_marker_and_an_idle_cluster_puts_nothing() -> N
 
 @pytest.mark.parametrize("verb", ["put", "read", "list", "delete"])
 @pytest.mark.job("recovery")
-def test_a_broker_starts_without_a_right_and_names_it(verb: str) -> None:
+def test_a_broker_starts_without_a_permission_and_names_it(verb: str) -> None:
     def deny(kind: str, key: str) -> None:
         if kind == verb.replace("read", "get"):
             raise BucketError("denied")

@@ -154,7 +154,7 @@ def test_a_damaged_manifest_or_file_of_passwords_holds_up_no_restore(swap: tuple
         (tmp_path / MANIFEST).write_text((tmp_path / MANIFEST).read_text().replace(*swap, 1))
         (tmp_path / CREDENTIALS).write_text("[{")
         await delete_topics(settings)
-        restored = await restore(tmp_path, with_rights=True, **settings)
+        restored = await restore(tmp_path, with_permissions=True, **settings)
         assert restored.records == 24
         assert "its copy" in (restored.manifest_damage or "")
         assert [each.partition(":")[0] for each in restored.left_out] == ["the passwords"]

@@ -92,7 +92,7 @@ def test_a_backup_of_a_copy_is_restored_as_an_ordinary_topic(tmp_path: Path) -> 
     run(tmp_path, test)
 
 
-def test_a_restore_without_the_right_to_append_leaves_the_topic_writable(tmp_path: Path) -> None:
+def test_a_restore_without_the_permission_to_append_leaves_the_topic_writable(tmp_path: Path) -> None:
     async def test(me: Operator) -> None:
         await me.write(range(3))
         await me.back_up_and_delete()

@@ -100,7 +100,7 @@ def test_commits_go_on_when_the_broker_that_holds_them_is_paused() -> None:
     run(scenario, brokers=2)
 
 
-def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_empty() -> None:
+def test_settings_permissions_and_offsets_come_back_and_a_topic_without_copies_is_empty() -> None:
     rule = AccessControlEntry(
         ResourceType.TOPIC, PatternType.LITERAL, "secret", "User:ann", "*", Operation.READ, Permission.ALLOW
     )

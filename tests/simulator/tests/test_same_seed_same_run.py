@@ -17,7 +17,7 @@ from simulator.run import run_plan
 from simulator.schedule import draw
 from simulator.worlds.transactions import play
 
-SEEDS = (1, 61)  # in the second one, rights of clients change
+SEEDS = (1, 61)  # in the second one, permissions of clients change
 HISTORIES = (5, 15, 19)
 TESTS = Path(__file__).parents[2]
 _ELSEWHERE = """

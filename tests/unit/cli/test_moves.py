@@ -111,9 +111,9 @@ def test_an_interrupted_drain_has_no_throttle_and_is_finished_by_the_next(cluste
 
 
 def test_a_throttle_that_stays_is_reported(cluster: MovingAdmin) -> None:
-    cluster.refusals = [ClusterAuthorizationFailedError("the right was taken away")]
+    cluster.refusals = [ClusterAuthorizationFailedError("the permission was taken away")]
     errors = run("rebalance --execute --throttle 1000", 1).stderr
-    assert "The throttle is still set" in errors and "klamm: the right was taken away" in errors
+    assert "The throttle is still set" in errors and "klamm: the permission was taken away" in errors
 
 
 def test_both_commands_plan_the_same_and_consider_sizes(cluster: MovingAdmin) -> None:

@@ -345,7 +345,7 @@ def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
         consumer.subscribe(["orders"])
         with refused:
             await consumer.poll(20_000)
-        cluster.hidden_topics.clear()  # it now gets the right, and the program has not given up
+        cluster.hidden_topics.clear()  # it now gets the permission, and the program has not given up
         assert await consumer.poll(20_000)
 
     run(body, records=1)

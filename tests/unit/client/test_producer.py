@@ -368,7 +368,7 @@ def test_a_record_that_fails_permanently_fails_alone() -> None:
 
 
 def test_a_refusal_says_if_an_earlier_attempt_may_have_been_written() -> None:
-    """For example, if the answer was lost and the right to write was taken away before the next attempt."""
+    """For example, if the answer was lost and the permission to write was taken away before the next attempt."""
 
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         refused = ProduceFault(error=ErrorCode.TOPIC_AUTHORIZATION_FAILED)

@@ -215,7 +215,7 @@ def test_a_block_that_cannot_commit_aborts_and_says_that_it_can_be_repeated() ->
 
 
 @pytest.mark.parametrize("sends_more", [False, True])
-def test_a_block_that_lacks_a_right_says_so_because_repeating_it_would_not_help(sends_more: bool) -> None:
+def test_a_block_that_lacks_a_permission_says_so_because_repeating_it_would_not_help(sends_more: bool) -> None:
     async def body(world: World) -> None:
         producer = await world.producer()
         world.cluster.faults.append(ProduceFault(ErrorCode.TOPIC_AUTHORIZATION_FAILED))

@@ -105,7 +105,7 @@ def test_series_keep_their_places_until_they_are_gone() -> None:
     many = [topic(f"t{number}") for number in range(TOPICS_MAX)]
     history = history_of(sample(1, topic("__internal"), *many), sample(2, topic("a"), *many))
     assert list(history.topics) == [each.name for each in many]
-    history.add(sample(3, topic("a"), *many[1:]))  # deleted, or the user has lost the right to see it
+    history.add(sample(3, topic("a"), *many[1:]))  # deleted, or the user has lost the permission to see it
     assert "t0" not in history.topics and history.topics["a"][0].to_json() == [20]
 
 
@@ -134,7 +134,7 @@ def test_the_page_says_when_a_series_is_not_kept(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("with_login", [False, True])
-def test_the_history_fills_before_a_visit_only_with_rights_of_its_own(
+def test_the_history_fills_before_a_visit_only_with_permissions_of_its_own(
     with_login: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Sampler, "run", run := AsyncMock())
@@ -149,7 +149,7 @@ def test_the_history_fills_before_a_visit_only_with_rights_of_its_own(
     assert run.called != with_login
 
 
-def test_a_lag_needs_all_partitions_and_the_right_to_see_the_group() -> None:
+def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> None:
     first, second, asked = TopicPartition("orders", 0), TopicPartition("orders", 1), []
 
     def committed(name: str) -> dict[TopicPartition, OffsetAndMetadata]:

@@ -385,7 +385,7 @@ def retention(principal: str, hours: int) -> Command:
     )
 
 
-def test_a_client_needs_the_right_at_the_controllers_too(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_needs_the_permission_at_the_controllers_too(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
 
     async def test(node: OneController) -> None:
@@ -402,8 +402,8 @@ def test_a_client_needs_the_right_at_the_controllers_too(caplog: pytest.LogCaptu
     run(test, lambda: OneController(authorization=authorization))
 
 
-def test_replacing_all_settings_removes_none_that_the_check_of_rights_has_not_seen() -> None:
-    """Removing a setting of TLS takes Alter, but the rights are checked before earlier commands are committed."""
+def test_replacing_all_settings_removes_none_that_the_check_of_permissions_has_not_seen() -> None:
+    """Removing a setting of TLS takes Alter, but the permissions are checked before earlier commands are committed."""
     client_auth = "listener.name.kafka.ssl.client.auth"
 
     def change(name: str, value: str, *, replaces: bool = False) -> Command:

@@ -19,7 +19,7 @@ from klamm.proto.errors import TopicAuthorizationFailedError
     [
         ("records wait", ["true", None]),
         ("no records", []),
-        ("no right", ["true"]),
+        ("no permission", ["true"]),
         ("killed before", [None]),
         ("killed between the topic and its ladder", []),
     ],
@@ -27,7 +27,7 @@ from klamm.proto.errors import TopicAuthorizationFailedError
 def test_an_interrupted_promotion(situation: str, expected: list[str | None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delay_pause, "_LOOK_AGAIN_S", 0)
     source = Mock(patiently=lambda call: call())
-    if situation == "no right":
+    if situation == "no permission":
         source.set_topic_setting.side_effect = TopicAuthorizationFailedError
     settings = {PAUSED: "true"} if situation.startswith("killed") else {}
     topic = Pair("mails", Mock(settings=settings), Mock(is_promoted="between" in situation, is_for_delays=False))

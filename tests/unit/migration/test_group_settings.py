@@ -1,4 +1,4 @@
-"""The settings of groups follow the source, and never lend anybody the copier's rights."""
+"""The settings of groups follow the source, and never lend anybody the copier's permissions."""
 
 from __future__ import annotations
 

@@ -434,7 +434,7 @@ class OnlyMine:
         return [each for each in subjects if each == "mine"]
 
 
-def test_no_route_shows_or_changes_a_subject_without_the_right(api: RegistryApi) -> None:
+def test_no_route_shows_or_changes_a_subject_without_the_permission(api: RegistryApi) -> None:
     guid = api("POST /subjects/address/versions", schema=ADDRESS)["guid"]
     api.register(":.secret:x", V2)
     api.register("mine", V1)

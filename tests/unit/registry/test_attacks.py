@@ -1,4 +1,4 @@
-"""What a client with a few rights must not be able to do to the others."""
+"""What a client with a few permissions must not be able to do to the others."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_stored_name_is_read_back_as_itself() -> None:
     assert [name for name in stored if qualify(name) != name] == []
 
 
-def test_a_reference_of_a_reference_needs_the_right_too(admin: RegistryApi) -> None:
+def test_a_reference_of_a_reference_needs_the_permission_too(admin: RegistryApi) -> None:
     admin.register("secret-value", MONEY)
     schema_id, _ = admin.register("shared", record("Price", amount="Money"), references=to("secret-value"))
     with RegistryApi(admin.topic, MALLORY) as mallory:

@@ -193,7 +193,7 @@ def import_contract(api: RegistryApi, subject: str, schema: str) -> None:
     api(f"DELETE /mode/{subject}")
 
 
-class SubjectRights:
+class SubjectPermissions:
     """Allows some actions on every subject, and all on the registry as a whole."""
 
     def __init__(self) -> None:
@@ -212,14 +212,14 @@ class SubjectRights:
         pytest.param(f":.old:{SUBJECT}", {"schema": V1}, id="hides another context"),
     ],
 )
-def test_changing_a_contract_needs_the_right_to_configure(subject: str, body: dict[str, Any]) -> None:
-    rights = SubjectRights()
-    with RegistryApi(access=rights) as api:
+def test_changing_a_contract_needs_the_permission_to_configure(subject: str, body: dict[str, Any]) -> None:
+    permissions = SubjectPermissions()
+    with RegistryApi(access=permissions) as api:
         import_contract(api, subject, V1)
-        rights.actions.remove(Action.CONFIGURE)
+        permissions.actions.remove(Action.CONFIGURE)
         assert api.register(subject, V1) == (1, 1)
         assert api.send(f"POST /subjects/{SUBJECT}/versions", json=body).status_code == 403
-        rights.actions.add(Action.CONFIGURE)
+        permissions.actions.add(Action.CONFIGURE)
         api.register(SUBJECT, **body)
 
 
@@ -230,7 +230,7 @@ def test_a_text_key_is_refused_if_its_subject_has_rules(api: RegistryApi) -> Non
 
 
 @pytest.mark.parametrize("status", [403, 404])
-def test_a_text_key_needs_neither_a_subject_nor_a_right_on_it(status: int) -> None:
+def test_a_text_key_needs_neither_a_subject_nor_a_permission_on_it(status: int) -> None:
     with canned_registry(status, "{}") as url:
         assert write(b"", "ann", key_type=str, registry=Registry(url)).key == b"ann"
 

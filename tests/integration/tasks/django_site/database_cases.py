@@ -550,10 +550,10 @@ def test_a_task_that_has_begun_since_it_was_read_is_not_cancelled(queue):
     assert add.get_result(row.id).return_value == 3
 
 
-@pytest.mark.parametrize(("right", "state"), [("view", "READY"), ("change", "CANCELLED")])
-def test_the_actions_need_the_right_to_change(queue, client, right, state):
+@pytest.mark.parametrize(("permission", "state"), [("view", "READY"), ("change", "CANCELLED")])
+def test_the_actions_need_the_permission_to_change(queue, client, permission, state):
     user = User.objects.create(username="ann", is_staff=True)
-    user.user_permissions.add(Permission.objects.get(codename=f"{right}_storedresult"))
+    user.user_permissions.add(Permission.objects.get(codename=f"{permission}_storedresult"))
     client.force_login(user)
     assert act(client, "cancel", add.enqueue(1, 2)).status_code == 200
     assert StoredResult.objects.get().state == state

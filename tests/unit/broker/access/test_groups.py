@@ -1,4 +1,4 @@
-"""Consumer groups as one client may use them: rights are asked again after a wait, and parts are refused alone."""
+"""Consumer groups as one client may use them: permissions are asked again after a wait, and parts are refused alone."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ GROUP = may_read(ResourceType.GROUP, "g")
 
 
 class World:
-    """Ann, her rights, and a coordinator that answers when the test says so."""
+    """Ann, her permissions, and a coordinator that answers when the test says so."""
 
     def __init__(self, *entries: AccessControlEntry) -> None:
         self.image = MetadataImage.empty()
@@ -63,7 +63,7 @@ class World:
     join = sync = commit_offsets = _ask
 
 
-def test_a_member_that_loses_the_right_while_the_group_rebalances_learns_nothing_about_it() -> None:
+def test_a_member_that_loses_the_permission_while_the_group_rebalances_learns_nothing_about_it() -> None:
     async def main() -> None:
         joined = JoinResult(ErrorCode.NONE, "m", 1, "consumer", "range")
         for call, request, result in (

@@ -1,7 +1,8 @@
-"""Nothing tells a client whether a topic exists that it has no right to: not one API, over Kafka's protocol or gRPC.
+"""No API, over Kafka's protocol or gRPC, tells a client whether a topic exists for which it has no permission.
 
-Each request is sent twice: once with the name of a topic that exists, and once with that of none. Without rights, both
-answers must be the same, except for the name. With all rights, they differ, so the requests do ask for the topic.
+Each request is sent twice: once with the name of a topic that exists, and once with that of none. Without permissions,
+both answers must be the same, except for the name. With all permissions, they differ, so the requests do ask for the
+topic.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import pytest
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
-from harness.access_rights import add, entry
+from harness.access_permissions import add, entry
 from harness.grpc_service import Call, Refused, grpc_service
 from harness.kafka_client import KafkaClient, encode
 from harness.kafka_handlers import versions_of
@@ -70,7 +71,7 @@ KAFKA_APIS = (
     "txn_offset_commit",
     "write_txn_markers",
 )
-SAME_WITH_RIGHTS = frozenset(
+SAME_WITH_PERMISSIONS = frozenset(
     {
         "add_partitions_to_txn",
         "consumer_group_describe",
@@ -83,7 +84,7 @@ SAME_WITH_RIGHTS = frozenset(
         "write_txn_markers",
     }
 )
-"""These answer alike even with all rights: they look first at a group, a transaction or records, which are not valid
+"""These answer alike even with all permissions: they first check a group, a transaction or records, which are not valid
 here, or there is nothing to list."""
 GRPC_CALLS = (
     "AlterPartitionReassignments",
@@ -107,13 +108,13 @@ GRPC_CALLS = (
     "OffsetFetch",
     "Produce",
 )
-GRPC_SAME_WITH_RIGHTS = frozenset(
+GRPC_SAME_WITH_PERMISSIONS = frozenset(
     {"CommitTransactionOffsets", "ListPartitionReassignments", "OffsetDelete", "OffsetFetch"}
 )
 
 
 async def prepare(broker: OneBroker) -> None:
-    """Everybody has all rights to groups and transactional ids, and none to topics."""
+    """Everybody has all permissions to groups and transactional ids, and none to topics."""
     for kind in (ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID):
         await add(broker, entry(Operation.ALL, kind, "*"))
     await broker.create_topic(EXISTS)
@@ -162,7 +163,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
             return await differences(served)
 
     assert _run(main(_new(tmp_path / "without"), False)) == []
-    if name not in SAME_WITH_RIGHTS:
+    if name not in SAME_WITH_PERMISSIONS:
         assert _run(main(_new(tmp_path / "with"), True))
 
 
@@ -199,7 +200,7 @@ def test_no_grpc_call_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
             return [pair for pair in pairs if pair[0] != pair[1]]
 
     assert _run(main(_new(tmp_path / "without"), False)) == []
-    if name not in GRPC_SAME_WITH_RIGHTS:
+    if name not in GRPC_SAME_WITH_PERMISSIONS:
         assert _run(main(_new(tmp_path / "with"), True))
 
 

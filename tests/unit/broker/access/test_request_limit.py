@@ -1,4 +1,4 @@
-"""A client may send only as many entries as its rights explain, at both listeners, and they are counted first."""
+"""A client may send only as many entries as its permissions explain, at both listeners, and they are counted first."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from uuid import uuid4
 import grpc
 import pytest
 from google.protobuf.message_factory import GetMessageClass
-from harness.access_rights import add, entry
+from harness.access_permissions import add, entry
 from harness.grpc_service import grpc_service
 from harness.kafka_listener import OneBroker, Serving, one_broker, run_as_a_broker_does
 from klamm.broker.access.view import ClientView
@@ -72,7 +72,7 @@ async def is_answered(served: Serving, name: str, version: int) -> bool:
 
 @pytest.mark.hole("15-kafka-entries")
 @pytest.mark.job("slow")
-def test_a_kafka_request_has_no_more_entries_than_rights_explain(tmp_path: Path) -> None:
+def test_a_kafka_request_has_no_more_entries_than_permissions_explain(tmp_path: Path) -> None:
     assert {api.name for api in APIS.values() if api.by_hand} <= {name for name, _ in BODIES}
 
     async def main() -> None:
@@ -137,7 +137,7 @@ def with_entries(message: Any, count: int) -> Any:
 
 @pytest.mark.hole("15-grpc-entries")
 @pytest.mark.job("slow")
-def test_no_grpc_request_has_more_entries_than_rights_explain(tmp_path: Path) -> None:
+def test_no_grpc_request_has_more_entries_than_permissions_explain(tmp_path: Path) -> None:
     methods = [each for each in broker_pb2.DESCRIPTOR.services_by_name["Broker"].methods if has_lists(each.input_type)]
     assert {"CreateTopics", "ProduceStream", "ListGroups"} <= {method.name for method in methods}
 
@@ -179,7 +179,7 @@ def test_a_field_that_is_repeated_without_being_a_list_has_a_limit_too() -> None
     assert has_more_entries(once.SerializeToString() * 100, once.DESCRIPTOR, 10)
 
 
-def test_commands_of_a_client_without_rights_do_not_reach_the_controllers(tmp_path: Path) -> None:
+def test_commands_of_a_client_without_permissions_do_not_reach_the_controllers(tmp_path: Path) -> None:
     async def main() -> None:
         async with one_broker(tmp_path, authorization=CHECKED) as (broker, _):
             commands = ClientView(broker.context, NOBODY).commands
@@ -205,7 +205,7 @@ def test_commands_of_a_client_without_rights_do_not_reach_the_controllers(tmp_pa
         (alter_client_quotas, "ClientQuota", {"entries": [{"entity": [{}], "ops": [{"value": 1.0}]}]}),
     ],
 )
-def test_no_name_is_copied_for_each_entry_before_the_right_is_checked(
+def test_no_name_is_copied_for_each_entry_before_the_permission_is_checked(
     handler: Any, copy: str, values: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handler, copy, None)

@@ -52,7 +52,7 @@ class Worker:
         links = SimpleNamespace(to=lambda _: self.link, broker_id=1, spawn=it.forwarder.links.spawn)
         forwarder: Any = SimpleNamespace(links=links, image=it.forwarder.image)
         caller = MagicMock()
-        caller.view.rights.group_error.return_value = ErrorCode.NONE
+        caller.view.permissions.group_error.return_value = ErrorCode.NONE
         caller.view.partitions.requester = BROKER
         caller.memory.user = "user"
         subscription = Subscription(group=GROUP, topics=["t"], renew_locks=renew_locks)

@@ -1,4 +1,4 @@
-"""Only a member from before a restore loses the right to commit without a generation (rule 51)."""
+"""Only a member from before a restore loses the permission to commit without a generation (rule 51)."""
 
 from __future__ import annotations
 

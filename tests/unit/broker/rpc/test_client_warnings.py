@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from harness.access_rights import entry
+from harness.access_permissions import entry
 from harness.grpc_service import Call, Refused, grpc_service
 from klamm.client.admin.client_warnings import joined
 from klamm.cluster.image import MetadataImage
@@ -33,7 +33,7 @@ def listed(*entries: AccessControlEntry) -> ListClientWarningsResponse:
     return asyncio.run(service.ListClientWarnings(ListClientWarningsRequest(), call))
 
 
-def test_it_takes_a_right_on_the_cluster_and_on_all_that_a_warning_names() -> None:
+def test_it_takes_a_permission_on_the_cluster_and_on_all_that_a_warning_names() -> None:
     with pytest.raises(Refused, match="Describe on the cluster"):
         listed()
     response = listed(CLUSTER, entry(Operation.DESCRIBE, ResourceType.TOPIC, "open"))

@@ -35,7 +35,7 @@ def listed(part: str = "", authorization: Authorization | None = None) -> ListCo
     return asyncio.run(service.ListConnections(ListConnectionsRequest(client_id_part=part), call(5000)))
 
 
-def test_it_takes_a_right_on_the_cluster() -> None:
+def test_it_takes_a_permission_on_the_cluster() -> None:
     with pytest.raises(Refused, match="Describe on the cluster"):
         listed(authorization=Authorization(True))
 

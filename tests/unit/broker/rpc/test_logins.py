@@ -347,7 +347,7 @@ def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch
 @pytest.mark.hole("5-unlimited-calls")
 @pytest.mark.buffers("grpc_calls")
 def test_a_user_has_only_so_many_calls_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each takes memory, even if the user has no right to anything."""
+    """Each takes memory, even if the user has no permission to anything."""
     monkeypatch.setattr(client_memory, "CALLS_MAX", 4)
 
     async def test(served: Served) -> None:

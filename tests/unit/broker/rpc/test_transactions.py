@@ -101,7 +101,7 @@ async def one_open_transaction(tmp_path: Path) -> OneBroker:
 
 
 def test_nobody_writes_in_a_transaction_without_naming_its_id(tmp_path: Path) -> None:
-    """Rights are asked for the id that a request names (CVE-2018-17196). Producer ids can be guessed."""
+    """Permissions are asked for the id that a request names (CVE-2018-17196). Producer ids can be guessed."""
 
     async def main() -> None:
         broker = await one_open_transaction(tmp_path)

@@ -33,7 +33,7 @@ class World:
         self.image = self.image.replay([record], MetadataOffset(self.image.end_offset + 1))
 
 
-def test_a_right_counts_from_the_change_of_the_metadata_on_and_no_longer() -> None:
+def test_a_permission_counts_from_the_change_of_the_metadata_on_and_no_longer() -> None:
     world = World(Authorization(True))
     for _ in range(2):
         assert not world.authorizer.allows(ANN, *READ_ORDERS)

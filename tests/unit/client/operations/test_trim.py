@@ -94,6 +94,6 @@ def test_the_check_refuses_what_the_brokers_refuse() -> None:
         check_trimmable(admin_with("compact"), "orders")
     with pytest.raises(KafkaError, match="internal topic"):
         check_trimmable(admin_with("delete", is_internal=True), "orders")
-    without_right = admin_with("compact")
-    without_right.describe_configs.side_effect = TopicAuthorizationFailedError()
-    check_trimmable(without_right, "orders")
+    without_permission = admin_with("compact")
+    without_permission.describe_configs.side_effect = TopicAuthorizationFailedError()
+    check_trimmable(without_permission, "orders")

@@ -18,7 +18,7 @@ from klamm.cluster.security.acls import (
     ResourceType,
 )
 from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_rights import missing_right
+from klamm.cluster.security.command_permissions import missing_permission
 from klamm.cluster.topic_config import DEAD_LETTER_ENABLE
 from klamm.proto.command_pb2 import Command
 from klamm.proto.copies import COPY_OF, FOR_DELAYS
@@ -51,7 +51,7 @@ class Cluster:
     def configure(self, name: str, key: str, value: str, kind: int = CONFIG_RESOURCE_TOPIC) -> None:
         self._apply(config_record(kind, name, key, value))
 
-    def rights(self, topic: str, client: ClientIdentity = ANN) -> set[Operation]:
+    def permissions(self, topic: str, client: ClientIdentity = ANN) -> set[Operation]:
         return {
             operation
             for operation in EVERYTHING
@@ -65,12 +65,12 @@ class Cluster:
 @pytest.mark.parametrize(("key", "value"), [(BINDING, "id"), (COPY_OF, "primary" + FOR_DELAYS)])
 def test_a_deny_on_a_topic_covers_its_inbox_and_ladder(name: str, key: str, value: str) -> None:
     cluster = Cluster(allowed="*", denied="pay")
-    assert cluster.rights(name) == EVERYTHING  # it is still an ordinary topic
+    assert cluster.permissions(name) == EVERYTHING  # it is still an ordinary topic
     cluster.configure(name, key, value)
-    assert not cluster.rights(name)
+    assert not cluster.permissions(name)
     assert not cluster.authorizer.would_allow(ANN, Operation.READ, ResourceType.TOPIC, name)
     command = Command(principal=ANN.principal, delete_topics={"topics": [{"name": name}]})
-    assert missing_right(command, cluster.image, Authorization(True)) is not None
+    assert missing_permission(command, cluster.image, Authorization(True)) is not None
 
 
 @pytest.mark.parametrize(
@@ -80,13 +80,13 @@ def test_a_deny_on_a_topic_covers_its_inbox_and_ladder(name: str, key: str, valu
 def test_only_the_topic_gives_access_to_delayed_records(allowed: str, denied: str, expected: set[Operation]) -> None:
     cluster = Cluster(allowed=allowed, denied=denied)
     cluster.configure("pay.delayed", BINDING, "id")
-    assert cluster.rights("pay.delayed") == expected
+    assert cluster.permissions("pay.delayed") == expected
 
 
 def test_a_ladder_is_not_open_to_everyone_if_its_topic_has_acls() -> None:
     cluster = Cluster(allowed="pay", is_open=True)
     cluster.configure("pay.ladder", BINDING, "id")
-    assert not cluster.rights("pay.ladder", ClientIdentity("User:bob"))
+    assert not cluster.permissions("pay.ladder", ClientIdentity("User:bob"))
 
 
 @pytest.mark.work_for_users("Writing a dead letter")
@@ -95,9 +95,9 @@ def test_a_deny_of_read_on_a_topic_covers_its_dead_letters(group: str, topics: s
     cluster = Cluster(allowed="*", denied="pay")
     cluster.configure("dlq.all", DEAD_LETTER_ENABLE, "true")
     cluster.configure(group, QUEUE_TOPICS, topics, CONFIG_RESOURCE_GROUP)
-    assert cluster.rights("dlq.all") == EVERYTHING
+    assert cluster.permissions("dlq.all") == EVERYTHING
     cluster.configure(group, DEAD_LETTER_TOPIC, "dlq.all", CONFIG_RESOURCE_GROUP)
-    assert cluster.rights("dlq.all") == EVERYTHING - {Operation.READ}
+    assert cluster.permissions("dlq.all") == EVERYTHING - {Operation.READ}
 
 
 @pytest.mark.hole("57-copier-state")

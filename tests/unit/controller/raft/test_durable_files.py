@@ -17,7 +17,7 @@ from klamm.proto.records.batch import Buffer
 NOBODY = 65534
 
 
-def test_reading_needs_no_right_to_write() -> None:
+def test_reading_needs_no_permission_to_write() -> None:
     """An operator who formats a folder as root leaves files that the node's user may only read."""
     folder = Path(tempfile.mkdtemp())  # tmp_path lies in a folder that is closed to other users
     path = folder / "quorum.properties"

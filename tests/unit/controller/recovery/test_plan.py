@@ -234,9 +234,10 @@ def test_acls_in_doubt_deny_everything(is_in_doubt: bool) -> None:
     brokers[0].checks_acls = True
     admin = ScramCredential.of_password("admin", ScramMechanism.SCRAM_SHA_256, "secret", b"salt", 4096)
     image = plan_recovery(Survey(brokers=brokers), users_if_lost=[admin], secret=b"s" * 32).state.image
-    rights = Authorization(True, frozenset({"User:admin"}), allows_without_entries=True)
+    permissions = Authorization(True, frozenset({"User:admin"}), allows_without_entries=True)
     assert (
-        rights.allows(image.access_rules, "User:app", "", Operation.READ, ResourceType.TOPIC, "orders") != is_in_doubt
+        permissions.allows(image.access_rules, "User:app", "", Operation.READ, ResourceType.TOPIC, "orders")
+        != is_in_doubt
     )
     assert list(image.scram_credentials.values()) == [admin] and image.secret
 

@@ -1,4 +1,4 @@
-"""What test authors may say about rights, and the settings for each client."""
+"""What test authors may say about permissions, and the settings for each client."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def layout() -> ClusterLayout:
     )
 
 
-def test_rights_are_given_in_few_words() -> None:
+def test_permissions_are_given_in_few_words() -> None:
     entries = access_control_entries("ann", ("read", "Describe"), "orders-*", "billing", None)
     assert list(map(str, entries)) == [
         "User:ann may READ TOPIC orders-* from *",
@@ -34,7 +34,7 @@ def test_rights_are_given_in_few_words() -> None:
 
 
 @pytest.mark.parametrize(("operations", "reason"), [((), "at least one"), (("write",), "no operation of a group")])
-def test_a_right_that_would_have_no_effect_is_refused(operations: tuple[str, ...], reason: str) -> None:
+def test_a_permission_that_would_have_no_effect_is_refused(operations: tuple[str, ...], reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         access_control_entries("ann", operations, None, "billing", None)
 

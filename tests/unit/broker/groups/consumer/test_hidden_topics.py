@@ -10,7 +10,7 @@ TOPICS = FakeTopics({"t": 1, "hidden": 1})
 
 
 class Sees:
-    """The rights of one client."""
+    """The permissions of one client."""
 
     def __init__(self, *names: str) -> None:
         self.names = set(names)
@@ -19,7 +19,7 @@ class Sees:
         return name in self.names
 
 
-def test_an_expression_matches_what_the_member_may_see_and_follows_its_rights() -> None:
+def test_an_expression_matches_what_the_member_may_see_and_follows_its_permissions() -> None:
     test, sees = GroupUnderTest(TOPICS), Sees("t")
     fields = {"subscribed_topic_regex": ".*", "sees_topic": sees}
     assert assigned(test.join("a", **fields)) == {"t": [0]}

@@ -49,7 +49,7 @@ CALLS = (
 AUTHORIZATIONS = (
     pytest.param(Authorization(), id="open"),
     pytest.param(Authorization(enabled=True, super_users=frozenset({ANONYMOUS})), id="super user"),
-    pytest.param(Authorization(enabled=True), id="no rights"),
+    pytest.param(Authorization(enabled=True), id="no permissions"),
 )
 ROUNDS = 12
 NAMES = (

@@ -56,7 +56,9 @@ def test_a_move_to_another_disk_leaves_a_line_at_both_listeners(caplog: pytest.L
     Handlers(MetadataCluster(), log_dirs=dirs).ask("alter_replica_log_dirs", dirs=asked)
     authorizer: Any = None
     context: Any = None
-    client = SimpleNamespace(allows=lambda *_: True, rights=Client(ClientIdentity("User:ann", "10.0.0.7"), authorizer))
+    client = SimpleNamespace(
+        allows=lambda *_: True, permissions=Client(ClientIdentity("User:ann", "10.0.0.7"), authorizer)
+    )
     parts = SimpleNamespace(seen_by=lambda _: client, replica_manager=SimpleNamespace(log_dirs=dirs))
     calls: Any = SimpleNamespace(_parts=parts)
     request = AlterReplicaLogDirsRequest(replicas=[{"topic": "t", "partition": 4, "log_dir": "/b"}])

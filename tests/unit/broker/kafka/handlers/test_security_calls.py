@@ -198,7 +198,7 @@ def test_a_client_that_may_not_see_the_settings_of_a_new_topic_is_told_so(handle
 
 
 @pytest.mark.parametrize("api", ("alter_configs", "incremental_alter_configs"))
-def test_the_settings_of_a_group_need_a_right_on_the_group(handlers: Handlers, api: str) -> None:
+def test_the_settings_of_a_group_need_a_permission_on_the_group(handlers: Handlers, api: str) -> None:
     resources = [{"resource_type": 32, "resource_name": "shop", "configs": []}]
     handlers.client = ANN
     [refused] = handlers.ask(api, resources=resources).responses

@@ -1,4 +1,4 @@
-"""ShareFetch and ShareAcknowledge through a listener: sessions, acknowledgements, rights and quotas."""
+"""ShareFetch and ShareAcknowledge through a listener: sessions, acknowledgements, permissions and quotas."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
-from harness import access_rights
+from harness import access_permissions
 from harness.client_quotas import EVERYBODY, limit
 from harness.kafka_client import KafkaClient, part
 from harness.kafka_fetch import partitions_of
@@ -284,18 +284,18 @@ async def test_errors_of_partitions_name_the_leader(it: ShareLeader) -> None:
 
 
 @with_share_leader(authorization=Authorization(enabled=True))
-async def test_rights_are_checked_at_each_request_and_after_a_wait(it: ShareLeader) -> None:
-    group = access_rights.entry(Operation.READ, ResourceType.GROUP, GROUP)
-    topic = access_rights.entry(Operation.READ, ResourceType.TOPIC, "t")
+async def test_permissions_are_checked_at_each_request_and_after_a_wait(it: ShareLeader) -> None:
+    group = access_permissions.entry(Operation.READ, ResourceType.GROUP, GROUP)
+    topic = access_permissions.entry(Operation.READ, ResourceType.TOPIC, "t")
     refused = [ErrorCode.topic_authorization_failed]
     async with listening(it) as served, member_of(it, served) as member:
         assert (await member.fetch(share_session_epoch=0)).error_code is ErrorCode.group_authorization_failed
-        await access_rights.add(it.broker, group)
+        await access_permissions.add(it.broker, group)
         assert errors(await member.fetch()) == refused
-        await access_rights.add(it.broker, topic)
+        await access_permissions.add(it.broker, topic)
         waiting = asyncio.create_task(member.fetch())
         await until_waiting(it)
-        await access_rights.remove(it.broker, topic)
+        await access_permissions.remove(it.broker, topic)
         await it.fill(1)
         assert (errors(await waiting), acquired(await waiting), partitions_of(await waiting)[0].records) == (
             refused,
@@ -303,9 +303,9 @@ async def test_rights_are_checked_at_each_request_and_after_a_wait(it: ShareLead
             b"",
         )
         assert errors(await member.acknowledge((0, 0, (1,)))) == refused
-        await access_rights.add(it.broker, topic)
+        await access_permissions.add(it.broker, topic)
         assert acquired(await member.fetch()) == [(0, 0, 1)]
-        await access_rights.remove(it.broker, group)
+        await access_permissions.remove(it.broker, group)
         assert (await member.acknowledge((0, 0, (1,)))).error_code is ErrorCode.group_authorization_failed
 
 

@@ -17,7 +17,7 @@ from klamm.cluster.security.acls import (
     ResourceType,
 )
 from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_rights import missing_right
+from klamm.cluster.security.command_permissions import missing_permission
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset
@@ -34,7 +34,7 @@ RESOURCES = {
 
 
 def error_of(command: pb.Command, image: MetadataImage, authorization: Authorization) -> ErrorCode | None:
-    missing = missing_right(command, image, authorization)
+    missing = missing_permission(command, image, authorization)
     return None if missing is None else missing.error
 
 
@@ -91,17 +91,17 @@ def commands(image: MetadataImage) -> list[tuple[dict[str, Any], Operation, Erro
 
 @pytest.mark.hole("11-unchecked-command")
 @pytest.mark.parametrize("number", range(19))
-def test_a_client_needs_the_right_that_the_command_asks_for(number: int) -> None:
+def test_a_client_needs_the_permission_that_the_command_asks_for(number: int) -> None:
     fields, operation, error = commands(image_with(None, ResourceType.TOPIC, ""))[number]
     resource = RESOURCES[error]
-    without, with_right = image_with(None, *resource), image_with(operation, *resource)
+    without, with_permission = image_with(None, *resource), image_with(operation, *resource)
     if "delete_topics" in fields and fields["delete_topics"].topics[0].topic_id:  # each cluster has its own ids
-        fields = commands(with_right)[number][0]
-        assert error_of(pb.Command(principal="User:bob", **fields), with_right, ON) is error
+        fields = commands(with_permission)[number][0]
+        assert error_of(pb.Command(principal="User:bob", **fields), with_permission, ON) is error
     else:
         assert error_of(pb.Command(principal="User:ann", **fields), without, ON) is error
-    assert error_of(pb.Command(principal="User:ann", **fields), with_right, ON) is None
-    assert error_of(pb.Command(principal="User:bob", **fields), with_right, ON) is error
+    assert error_of(pb.Command(principal="User:ann", **fields), with_permission, ON) is None
+    assert error_of(pb.Command(principal="User:bob", **fields), with_permission, ON) is error
     assert error_of(pb.Command(principal="User:admin", **fields), without, ON) is None
     assert error_of(pb.Command(principal="User:bob", **fields), without, Authorization()) is None
     assert error_of(pb.Command(**fields), without, ON) is None  # the broker's own
@@ -122,7 +122,9 @@ def test_whoever_names_a_dead_letter_topic_needs_write_on_it(value: str, error: 
 
 @pytest.mark.hole("45-internal-topics")
 @pytest.mark.parametrize("resource", [RESOURCES[CLUSTER], (ResourceType.TOPIC, "*")])
-def test_the_right_to_create_topics_does_not_cover_those_of_coordinators(resource: tuple[ResourceType, str]) -> None:
+def test_the_permission_to_create_topics_does_not_cover_those_of_coordinators(
+    resource: tuple[ResourceType, str],
+) -> None:
     image = image_with(Operation.CREATE, *resource)
     for name, error in (("other", None), ("__transaction_state", CLUSTER)):
         command = pb.Command(principal="User:ann", create_topics={"topics": [{"name": name}]})
@@ -130,9 +132,11 @@ def test_the_right_to_create_topics_does_not_cover_those_of_coordinators(resourc
         assert error_of(command, image_with(Operation.ALL, *RESOURCES[CLUSTER]), ON) is None
 
 
-def test_a_refusal_names_the_missing_right_but_no_topic() -> None:
+def test_a_refusal_names_the_missing_permission_but_no_topic() -> None:
     image = image_with(None, ResourceType.TOPIC, "")
-    refusals = [missing_right(pb.Command(principal="User:bob", **fields), image, ON) for fields, *_ in commands(image)]
+    refusals = [
+        missing_permission(pb.Command(principal="User:bob", **fields), image, ON) for fields, *_ in commands(image)
+    ]
     assert "that takes Alter on the cluster" in {
         each.message.partition("; ")[2] for each in refusals if each is not None
     }

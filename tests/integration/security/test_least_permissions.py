@@ -1,4 +1,4 @@
-"""Each program works with exactly the rights that the access guide gives it, and refusals name what is missing.
+"""Each program works with exactly the permissions that the access guide gives it, and refusals name what is missing.
 
 The rows for Django are tested in tasks/test_django.py, which has the environment for it.
 """
@@ -19,7 +19,7 @@ import pyarrow as pa
 import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
-from harness.least_rights import Right, User, documented_rights
+from harness.least_permissions import RequiredPermission, User, documented_permissions
 from harness.shared_clusters import new_secure_node
 from harness.waiting import wait_for
 from klamm.client import (
@@ -61,10 +61,14 @@ def admin(secure_node: LocalCluster) -> Iterator[Admin]:
 
 @pytest.fixture
 def new_user(secure_node: LocalCluster, admin: Admin, tmp_path: Path) -> NewUser:
-    """Creates the user for a row of the guide. `without` leaves out an operation, or all rights on a name."""
+    """Creates the user for a row of the guide. `without` leaves out an operation, or all permissions on a name."""
 
     def create(program: str, without: str = "") -> User:
-        return User(secure_node, tmp_path, [right for right in documented_rights(program) if without not in right])
+        return User(
+            secure_node,
+            tmp_path,
+            [permission for permission in documented_permissions(program) if without not in permission],
+        )
 
     return create
 
@@ -213,14 +217,14 @@ def test_a_backup_and_a_restore(secure_node: LocalCluster, admin: Admin, new_use
 def test_a_standby(admin: Admin, new_user: NewUser, tmp_path: Path) -> None:
     reader = new_user("The copier, on the primary")
     with new_secure_node() as standby, Admin(**standby.client_settings("klamm", "admin")) as standby_admin:
-        copier = User(standby, tmp_path, documented_rights("The copier, on the standby"))
+        copier = User(standby, tmp_path, documented_permissions("The copier, on the standby"))
         admin.alter_consumer_group_offsets("retired", {ORDERS: 1})
         klamm_as(copier, f"migrate copy --once --from-config {reader.kafka_file}")
         admin.delete_consumer_groups(["retired"])
         klamm_as(copier, f"migrate copy --once --from-config {reader.kafka_file}")
         assert not standby_admin.list_consumer_group_offsets("retired")
 
-        monitor = User(standby, tmp_path, documented_rights("Monitoring a standby"))
+        monitor = User(standby, tmp_path, documented_permissions("Monitoring a standby"))
         output = klamm_as(monitor, "migrate status", exit_code=1)  # because the copier has ended
         assert "orders" in output and "User:" not in output
         nobody = User(standby, tmp_path, [])
@@ -270,8 +274,12 @@ def test_the_console(new_user: NewUser) -> None:
 @pytest.fixture(scope="module")
 def observer(secure_node: LocalCluster, admin: Admin, tmp_path_factory: pytest.TempPathFactory) -> User:
     """May describe the topic orders and the group audit, and write invoices."""
-    rights = [Right("Describe", "topic", "orders"), Right("Describe", "group", "audit")]
-    return User(secure_node, tmp_path_factory.mktemp("observer"), [*rights, Right("Write", "topic", "invoices")])
+    permissions = [RequiredPermission("Describe", "topic", "orders"), RequiredPermission("Describe", "group", "audit")]
+    return User(
+        secure_node,
+        tmp_path_factory.mktemp("observer"),
+        [*permissions, RequiredPermission("Write", "topic", "invoices")],
+    )
 
 
 def first_record(consumer: Consumer, topic: str) -> None:
@@ -284,7 +292,7 @@ MEMBER = partial(Consumer, group_id="audit")
 
 
 @pytest.mark.parametrize(
-    ("client_class", "call", "right"),
+    ("client_class", "call", "permission"),
     [
         (Producer, lambda client: client.send("orders", b"").get(), "Write on the topic orders"),
         (Producer, lambda client: client.send("mails", b"").get(), "Describe on the topic mails"),
@@ -303,14 +311,14 @@ MEMBER = partial(Consumer, group_id="audit")
         (Admin, lambda client: client.describe_producers([HIDDEN]), "Describe on the topic mails"),
     ],
 )
-def test_the_sdk_names_the_missing_right(observer: User, client_class: Any, call: Any, right: str) -> None:
-    refused = pytest.raises(KafkaError, match=f"User:{observer.name} needs {right}")
+def test_the_sdk_names_the_missing_permission(observer: User, client_class: Any, call: Any, permission: str) -> None:
+    refused = pytest.raises(KafkaError, match=f"User:{observer.name} needs {permission}")
     with refused, client_class(**observer.settings) as client:
         call(client)
 
 
 @pytest.mark.parametrize(
-    ("command", "right"),
+    ("command", "permission"),
     [
         ("topics create new", "Create on the topic new"),
         ("topics delete orders --yes", "Delete on the topic orders"),
@@ -325,8 +333,8 @@ def test_the_sdk_names_the_missing_right(observer: User, client_class: Any, call
         ("quotas set --user app producer_byte_rate=1MB", "AlterConfigs on the cluster"),
     ],
 )
-def test_commands_name_the_missing_right(observer: User, command: str, right: str) -> None:
-    assert f"User:{observer.name} needs {right}" in klamm_as(observer, command, exit_code=1)
+def test_commands_name_the_missing_permission(observer: User, command: str, permission: str) -> None:
+    assert f"User:{observer.name} needs {permission}" in klamm_as(observer, command, exit_code=1)
 
 
 def test_a_refusal_does_not_reveal_the_name_behind_an_id(admin: Admin, observer: User) -> None:

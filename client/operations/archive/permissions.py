@@ -14,17 +14,17 @@ from .archive import Archive, Manifest
 from .restored import Restored
 
 
-async def restore_rights(admin: AsyncAdmin, archive: Archive, manifest: Manifest, restored: Restored) -> None:
+async def restore_permissions(admin: AsyncAdmin, archive: Archive, manifest: Manifest, restored: Restored) -> None:
     """Brings back users and ACLs. ACLs are last: with them, the cluster no longer counts as empty."""
     await _restore_users(admin, manifest, _credentials(archive, restored), restored)
     missing = await _missing_acls(admin, manifest, restored)
     if missing:
         await admin.create_acls(missing)
         restored.acls = len(missing)
-        restored.rights_back += map(_acl_in_words, missing)
+        restored.permissions_back += map(_acl_in_words, missing)
 
 
-async def note_missing_rights(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
+async def note_missing_permissions(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
     """Notes the users and ACLs of the backup that the cluster lacks; all of them if the user may not see that."""
     try:
         users = set(manifest.users) - await _users(admin) if manifest.users else set()
@@ -32,7 +32,7 @@ async def note_missing_rights(admin: AsyncAdmin, manifest: Manifest, restored: R
     except ClusterAuthorizationFailedError:
         users = set(manifest.users)
         acls = manifest.access_control_entries()
-    restored.rights_left_out = [*map(_user_in_words, sorted(users)), *map(_acl_in_words, acls)]
+    restored.permissions_left_out = [*map(_user_in_words, sorted(users)), *map(_acl_in_words, acls)]
 
 
 async def restore_quotas(admin: AsyncAdmin, manifest: Manifest, restored: Restored, *, replaces: bool) -> None:
@@ -82,7 +82,7 @@ async def _restore_users(
     await admin.import_scram_credentials(missing)
     back = {credential.user for credential in missing}
     restored.passwords = len(back)
-    restored.rights_back += map(_user_in_words, sorted(back))
+    restored.permissions_back += map(_user_in_words, sorted(back))
     restored.users = sorted(set(manifest.users) - there - back)
 
 

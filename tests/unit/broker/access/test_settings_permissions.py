@@ -29,7 +29,7 @@ from klamm.cluster.security.acls import (
     ResourceType,
 )
 from klamm.cluster.security.authorization import Authorization
-from klamm.cluster.security.command_rights import missing_right
+from klamm.cluster.security.command_permissions import missing_permission
 from klamm.proto.command_pb2 import ALTER_CONFIG_DELETE, ALTER_CONFIG_SET, Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import MetadataOffset
@@ -40,9 +40,9 @@ ALTER = (*ON_CLUSTER, Operation.ALTER)
 REFUSED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 
 
-def error_of(kind: int, name: str, changes: dict[str, str | None], *rights: Any, replace: bool = False) -> int:
-    """For a user with AlterConfigs and these rights. Broker 1 has a JAAS line. Broker and controller must agree."""
-    held = [(*ON_CLUSTER, Operation.ALTER_CONFIGS), (ResourceType.GROUP, "g", Operation.ALTER_CONFIGS), *rights]
+def error_of(kind: int, name: str, changes: dict[str, str | None], *permissions: Any, replace: bool = False) -> int:
+    """For a user with AlterConfigs and these permissions. Broker 1 has a JAAS line. Both servers must agree."""
+    held = [(*ON_CLUSTER, Operation.ALTER_CONFIGS), (ResourceType.GROUP, "g", Operation.ALTER_CONFIGS), *permissions]
     entries = [AccessControlEntry(a, PatternType.LITERAL, b, "User:ann", "*", c, Permission.ALLOW) for a, b, c in held]
     records = [*map(access_control_record, entries), config_record(CONFIG_RESOURCE_BROKER, "1", JAAS, "users")]
     image = MetadataImage.empty().replay(records, MetadataOffset(len(records)))
@@ -50,7 +50,7 @@ def error_of(kind: int, name: str, changes: dict[str, str | None], *rights: Any,
     resource = command.incremental_alter_configs.resources.add(resource_type=kind, resource_name=name, replace=replace)
     for key, value in changes.items():
         resource.configs.add(name=key, value=value, operation=ALTER_CONFIG_SET if value else ALTER_CONFIG_DELETE)
-    at_controller = missing_right(command, image, Authorization(True))
+    at_controller = missing_permission(command, image, Authorization(True))
 
     async def submit(*_: Any) -> CommandResponse:
         return CommandResponse(incremental_alter_configs={"resources": [{}]})

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 from klamm.migration.ledger import Ledger
-from klamm.migration.rights import follow_acls
+from klamm.migration.permissions import follow_acls
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 
 Acls = set[AccessControlEntry]

@@ -11,7 +11,7 @@ from klamm.cluster.image import MetadataImage
 from klamm.cluster.security.authorization import Authorization
 from klamm.proto.access_control import ANONYMOUS, Operation, ResourceType
 from klamm.proto.broker_pb2 import DescribeRightsRequest, DescribeRightsResponse
-from klamm.proto.identifiers import RIGHTS_PER_REQUEST_MAX
+from klamm.proto.identifiers import PERMISSIONS_PER_REQUEST_MAX
 
 READ = {"operation": Operation.READ, "resource_type": ResourceType.TOPIC}
 
@@ -27,13 +27,13 @@ def test_everybody_may_ask_who_they_are() -> None:
 
 
 @pytest.mark.parametrize("fields", [{"principal": ""}, {"certificate": b"x"}, {"rights": [READ]}])
-def test_any_other_question_takes_a_right_on_the_cluster(fields: dict[str, Any]) -> None:
+def test_any_other_question_takes_a_permission_on_the_cluster(fields: dict[str, Any]) -> None:
     with pytest.raises(Refused, match="Describe on the cluster"):
         ask(set(), **fields)
 
 
 @pytest.mark.parametrize(("principal", "allowed"), [("User:root", True), ("User:ann", False), ("", False)])
-def test_the_rights_are_those_of_the_named_client(principal: str, allowed: bool) -> None:
+def test_the_permissions_are_those_of_the_named_client(principal: str, allowed: bool) -> None:
     response = ask({ANONYMOUS, "User:root"}, principal=principal, rights=[READ, {**READ, "resource_name": "orders"}])
     assert list(response.allowed) == [allowed, allowed]
 
@@ -45,7 +45,7 @@ def test_the_rights_are_those_of_the_named_client(principal: str, allowed: bool)
         {"certificate": b"junk"},
         {"principal": "x" * 2000},
         {"rights": [{**READ, "operation": 99}]},
-        {"rights": [READ] * (RIGHTS_PER_REQUEST_MAX + 1)},
+        {"rights": [READ] * (PERMISSIONS_PER_REQUEST_MAX + 1)},
     ],
 )
 def test_bad_questions_are_refused(fields: dict[str, Any]) -> None:

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from klamm.proto.errors import NodeNotReadyError
 from klamm.registry.access import CALLER, Action
-from klamm.registry.brokers import Caller, Right
+from klamm.registry.brokers import Caller, RequiredPermission
 from klamm.registry.errors import Code, RegistryError
-from klamm.registry.rights import ClusterAccess, rights_for
+from klamm.registry.permissions import ClusterAccess, permissions_for
 
 
 @pytest.mark.parametrize(
@@ -33,8 +33,8 @@ from klamm.registry.rights import ClusterAccess, rights_for
         (Action.CONFIGURE, None, "AlterConfigs kafka-cluster"),
     ],
 )
-def test_the_rights_that_a_subject_takes(action: Action, subject: str | None, needed: str) -> None:
-    assert ", ".join(f"{each.operation.label} {each.name}" for each in rights_for(action, subject)) == needed
+def test_the_permissions_that_a_subject_takes(action: Action, subject: str | None, needed: str) -> None:
+    assert ", ".join(f"{each.operation.label} {each.name}" for each in permissions_for(action, subject)) == needed
 
 
 class Cluster:
@@ -45,10 +45,10 @@ class Cluster:
         stand_in: Any = self
         self.access = ClusterAccess(stand_in, 10, lambda: self.now_s)
 
-    async def allowed(self, caller: Caller, rights: Sequence[Right]) -> list[bool]:
-        if rights and not self.is_up:
+    async def allowed(self, caller: Caller, permissions: Sequence[RequiredPermission]) -> list[bool]:
+        if permissions and not self.is_up:
             raise NodeNotReadyError("down")
-        return [each.name in self.topics and caller.host == "here" for each in rights]
+        return [each.name in self.topics and caller.host == "here" for each in permissions]
 
     def readable(self, now_s: float, host: str = "here") -> set[str | None]:
         self.now_s = now_s
@@ -57,14 +57,14 @@ class Cluster:
         )
 
 
-def test_a_new_right_counts_after_a_second_and_a_revoked_one_ends_with_the_cache() -> None:
+def test_a_new_permission_counts_after_a_second_and_a_revoked_one_ends_with_the_cache() -> None:
     cluster = Cluster()
     assert (cluster.readable(0), cluster.readable(0, "elsewhere")) == ({"a-key"}, set())
     cluster.topics = {"b"}
     assert [cluster.readable(now_s) for now_s in (0.9, 1, 10)] == [{"a-key"}, {"a-key", "b-key"}, {"b-key"}]
 
 
-def test_without_brokers_no_right_outlasts_the_cache() -> None:
+def test_without_brokers_no_permission_outlasts_the_cache() -> None:
     cluster = Cluster()
     cluster.topics = {"a", "b"}
     cluster.readable(0)

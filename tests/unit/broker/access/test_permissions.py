@@ -1,4 +1,4 @@
-"""A client's rights are checked at each request and again after each wait, for every resource in the request."""
+"""A client's permissions are checked at each request and again after each wait, for every resource in the request."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness.access_rights import add, entry, remove
+from harness.access_permissions import add, entry, remove
 from harness.kafka_client import KafkaClient
 from harness.kafka_fetch import NEWEST as NEWEST_FETCH
 from harness.kafka_fetch import fetch, fetch_fields, fill, partitions_of, replica
@@ -43,7 +43,7 @@ async def written(broker: OneBroker, client: KafkaClient, topic: str = "t", **op
 
 
 @pytest.mark.rules("29")
-def test_a_right_to_write_counts_from_the_next_request_on_and_not_longer(tmp_path: Path) -> None:
+def test_a_permission_to_write_counts_from_the_next_request_on_and_not_longer(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         for _ in range(2):
             assert await written(broker, client) is REFUSED
@@ -55,7 +55,7 @@ def test_a_right_to_write_counts_from_the_next_request_on_and_not_longer(tmp_pat
 
 
 def test_a_client_that_may_write_is_told_to_try_again_while_the_broker_does_not_know_the_topic(tmp_path: Path) -> None:
-    """Producers give up after an error about rights. After UNKNOWN_TOPIC_ID they ask for metadata, and try again."""
+    """Producers give up after a permission error. After UNKNOWN_TOPIC_ID they ask for metadata, and try again."""
 
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         await add(broker, WRITE)
@@ -65,7 +65,7 @@ def test_a_client_that_may_write_is_told_to_try_again_while_the_broker_does_not_
 
 
 @pytest.mark.rules("29")
-def test_a_fetch_that_waits_brings_nothing_if_the_right_is_gone_when_records_come(tmp_path: Path) -> None:
+def test_a_fetch_that_waits_brings_nothing_if_the_permission_is_gone_when_records_come(tmp_path: Path) -> None:
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:
         await add(broker, READ)
         client.send("fetch", NEWEST_FETCH, **fetch_fields(broker, {"t": {0: {}}}, wait_ms=60_000))
@@ -109,7 +109,7 @@ def test_a_refused_topic_keeps_its_place_and_does_not_hold_up_the_others(tmp_pat
 
 
 @pytest.mark.hole("CVE-2018-17196")
-def test_no_flag_leads_around_the_right_to_a_transactional_id(tmp_path: Path) -> None:
+def test_no_flag_leads_around_the_permission_to_a_transactional_id(tmp_path: Path) -> None:
     """CVE-2018-17196: a request could say that it has no transaction, and carry the batches of one."""
 
     async def test(broker: OneBroker, _: Serving, client: KafkaClient) -> None:

@@ -38,7 +38,7 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
 
     :raises KafkaConfigurationError: they cannot be copied, so that the records would not be protected as before
     """
-    if not migration.with_rights:
+    if not migration.with_permissions:
         return set(), set()
     try:
         theirs = migration.source.patiently(migration.source.acls)
@@ -111,7 +111,7 @@ def _may_overlap(first: AccessControlEntry, second: AccessControlEntry) -> bool:
 
 def follow_quotas(migration: Migration, ledger: Ledger) -> list[str]:
     """Sets and removes limits as the source has, and returns warnings about those that it leaves alone."""
-    if not migration.with_rights:
+    if not migration.with_permissions:
         return []
     admin = migration.target.admin
     theirs = _limits(migration.source.patiently(migration.source.quotas))
@@ -134,7 +134,7 @@ def _limits(quotas: Iterable[ClientQuota]) -> dict[tuple[_Entity, str], float | 
 
 def differing_quotas(migration: Migration) -> list[QuotaDifference]:
     """Returns the quotas of the source that Klamm lacks, or has with other limits."""
-    if not migration.with_rights:
+    if not migration.with_permissions:
         return []
     theirs = migration.source.patiently(migration.source.quotas)
     if not theirs:

@@ -57,9 +57,11 @@ def written(producer: Producer, topic: str) -> int | None:
     return None if errors[0] is None else errors[0].code()
 
 
-def test_a_producer_and_a_consumer_get_along_with_the_rights_of_their_roles(cluster: LocalCluster) -> None:
+def test_a_producer_and_a_consumer_get_along_with_the_permissions_of_their_roles(cluster: LocalCluster) -> None:
     klamm(cluster, "acls", "add", "--allow-principal", "User:ann", "--producer", "--topic", "orders")
-    producer = Producer(as_ann(cluster, **{"enable.idempotence": True}))  # which needs no right of its own for that
+    producer = Producer(
+        as_ann(cluster, **{"enable.idempotence": True})
+    )  # which needs no permission of its own for that
     assert written(producer, "orders") is None
     assert written(producer, "payments") == KafkaError.TOPIC_AUTHORIZATION_FAILED
 

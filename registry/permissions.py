@@ -22,7 +22,7 @@ from ..proto.access_control import CLUSTER_NAME, Operation, ResourceType
 from ..proto.errors import KafkaError
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from .access import CALLER, Action
-from .brokers import Brokers, Caller, Right
+from .brokers import Brokers, Caller, RequiredPermission
 from .errors import Code, RegistryError
 from .logins import REFUSAL_S_MAX
 from .subjects import split
@@ -42,11 +42,11 @@ _OPERATIONS: Final = {
 }
 
 
-def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
+def permissions_for(action: Action, subject: str | None) -> tuple[RequiredPermission, ...]:
     """Returns permissions of which the caller needs one. None stands for the registry, or a whole context. Pure."""
     if subject is None:
         needed = Operation.DESCRIBE_CONFIGS if action is Action.READ else Operation.ALTER_CONFIGS
-        return (Right(needed, ResourceType.CLUSTER, CLUSTER_NAME),)
+        return (RequiredPermission(needed, ResourceType.CLUSTER, CLUSTER_NAME),)
     name = split(subject)[1]
     topic: str | None
     if not name.endswith(_FILE_ENDINGS) and (of_topic := _OF_TOPIC.fullmatch(name)):
@@ -55,7 +55,7 @@ def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
         topic = None
     else:
         topic = _NOT_IN_TOPIC.sub("_", name[:MAX_TOPIC_NAME_LENGTH])
-    return tuple(Right(operation, ResourceType.TOPIC, topic) for operation in _OPERATIONS[action])
+    return tuple(RequiredPermission(operation, ResourceType.TOPIC, topic) for operation in _OPERATIONS[action])
 
 
 class ClusterAccess:
@@ -66,7 +66,7 @@ class ClusterAccess:
         self._cache_s = cache_s
         self._now_s = monotonic_s
         # Whether the caller holds the permission, and when the entry expires.
-        self._decisions = TLRUCache[tuple[Caller, Right], tuple[bool, float]](
+        self._decisions = TLRUCache[tuple[Caller, RequiredPermission], tuple[bool, float]](
             _DECISIONS_MAX, lambda _, v, __: v[1], monotonic_s
         )
         self._log = BoundedLog(logger)
@@ -78,23 +78,31 @@ class ClusterAccess:
         caller: Caller | None = scope[CALLER]
         if caller is None:
             return subjects
-        needed = {subject: rights_for(action, subject) for subject in subjects}
+        needed = {subject: permissions_for(action, subject) for subject in subjects}
         held = await self._held(caller, needed.values())
-        return {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
+        return {subject for subject, permissions in needed.items() if not held.isdisjoint(permissions)}
 
-    async def _held(self, caller: Caller, choices: Collection[tuple[Right, ...]]) -> set[Right]:
+    async def _held(
+        self, caller: Caller, choices: Collection[tuple[RequiredPermission, ...]]
+    ) -> set[RequiredPermission]:
         """Permissions that the caller has. Brokers are asked only about choices of which none is known to be held."""
         now_s = self._now_s()
-        known = {right: self._decisions.get((caller, right), (None,))[0] for rights in choices for right in rights}
-        open_choices = (rights for rights in choices if not any(map(known.get, rights)))
-        asked = list({right for rights in open_choices for right in rights if known[right] is None})
+        known = {
+            permission: self._decisions.get((caller, permission), (None,))[0]
+            for permissions in choices
+            for permission in permissions
+        }
+        open_choices = (permissions for permissions in choices if not any(map(known.get, permissions)))
+        asked = list(
+            {permission for permissions in open_choices for permission in permissions if known[permission] is None}
+        )
         try:
             answers = await self._brokers.allowed(caller, asked)
         except KafkaError as error:
-            self._log.warning("registry_rights_not_checked error=%s", error)
+            self._log.warning("registry_permissions_not_checked error=%s", error)
             raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the permissions now; try again") from None
-        for right, is_held in zip(asked, answers, strict=True):
-            known[right] = is_held
+        for permission, is_held in zip(asked, answers, strict=True):
+            known[permission] = is_held
             lifetime_s = self._cache_s if is_held else min(self._cache_s, REFUSAL_S_MAX)
-            self._decisions[caller, right] = is_held, now_s + lifetime_s
-        return {right for right, is_held in known.items() if is_held}
+            self._decisions[caller, permission] = is_held, now_s + lifetime_s
+        return {permission for permission, is_held in known.items() if is_held}

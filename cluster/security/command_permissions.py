@@ -21,7 +21,7 @@ from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization
 from .derived_topics import is_allowed
-from .settings_access import AUTHORIZATION_FAILED, further_rights, settings_resource
+from .settings_access import AUTHORIZATION_FAILED, further_permissions, settings_resource
 
 _ON_CLUSTER: Final = {
     "add_controller": Operation.ALTER,
@@ -39,13 +39,13 @@ _ON_CLUSTER: Final = {
 }
 
 
-class _Right(NamedTuple):
+class _RequiredPermission(NamedTuple):
     operation: Operation
     resource_type: ResourceType
     name: str
 
 
-class MissingRight(NamedTuple):
+class MissingPermission(NamedTuple):
     """Why a command must be refused as a whole."""
 
     error: ErrorCode
@@ -59,53 +59,59 @@ class MissingRight(NamedTuple):
         return f"{self.error.message}; that takes {self.question.operation.label} on the cluster"
 
 
-def missing_right(command: Command, image: MetadataImage, authorization: Authorization) -> MissingRight | None:
+def missing_permission(
+    command: Command, image: MetadataImage, authorization: Authorization
+) -> MissingPermission | None:
     """Returns the first permission that the command needs and its principal lacks; None if it may be carried out."""
     if not command.principal or not authorization.enabled:
         return None
 
-    def allowed(right: _Right) -> bool:
-        return is_allowed(Question(command.principal, command.client_host, *right), image, authorization)
+    def allowed(permission: _RequiredPermission) -> bool:
+        return is_allowed(Question(command.principal, command.client_host, *permission), image, authorization)
 
     kind = command.WhichOneof("command") or ""
-    may_create_any = kind == "create_topics" and allowed(_Right(Operation.CREATE, ResourceType.CLUSTER, CLUSTER_NAME))
-    for right in _rights(command, kind, image):
-        if may_create_any and right.operation is Operation.CREATE:
+    may_create_any = kind == "create_topics" and allowed(
+        _RequiredPermission(Operation.CREATE, ResourceType.CLUSTER, CLUSTER_NAME)
+    )
+    for permission in _permissions(command, kind, image):
+        if may_create_any and permission.operation is Operation.CREATE:
             continue
-        if not allowed(right):
-            error = AUTHORIZATION_FAILED[right.resource_type]
-            return MissingRight(error, Question(command.principal, command.client_host, *right))
+        if not allowed(permission):
+            error = AUTHORIZATION_FAILED[permission.resource_type]
+            return MissingPermission(error, Question(command.principal, command.client_host, *permission))
     return None
 
 
-def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Right]:
+def _permissions(command: Command, kind: str, image: MetadataImage) -> Iterator[_RequiredPermission]:
     """Yields the permissions that the command needs. A broker's own commands are never sent for a client."""
     topic = ResourceType.TOPIC
     if kind == "create_topics":
         for created in command.create_topics.topics:
-            yield _Right(Operation.CREATE, topic, created.name)
+            yield _RequiredPermission(Operation.CREATE, topic, created.name)
             if created.configs.get(BINDING):
-                yield _Right(Operation.WRITE, topic, target_name(created.name))
+                yield _RequiredPermission(Operation.WRITE, topic, target_name(created.name))
             if created.configs.get(RESTORES):
-                yield _Right(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
+                yield _RequiredPermission(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
             if is_internal_topic(created.name) and created.name not in image.topics:
                 # Its settings decide whether the offsets and transactions of all users last.
-                yield _Right(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
+                yield _RequiredPermission(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
     elif kind == "delete_topics":
         for deleted in command.delete_topics.topics:
             name = deleted.name or _name_of(deleted.topic_id, image)
             if name is not None:
-                yield _Right(Operation.DELETE, topic, name)
+                yield _RequiredPermission(Operation.DELETE, topic, name)
     elif kind == "create_partitions":
         for grown in command.create_partitions.topics:
-            yield _Right(Operation.ALTER, topic, grown.name)
+            yield _RequiredPermission(Operation.ALTER, topic, grown.name)
     elif kind == "incremental_alter_configs":
         for resource in command.incremental_alter_configs.resources:
-            yield _Right(Operation.ALTER_CONFIGS, *settings_resource(resource.resource_type, resource.resource_name))
-            for right in further_rights(resource, image):
-                yield _Right(right.operation, right.resource_type, right.name)
+            yield _RequiredPermission(
+                Operation.ALTER_CONFIGS, *settings_resource(resource.resource_type, resource.resource_name)
+            )
+            for permission in further_permissions(resource, image):
+                yield _RequiredPermission(permission.operation, permission.resource_type, permission.name)
     else:
-        yield _Right(_ON_CLUSTER.get(kind, Operation.CLUSTER_ACTION), ResourceType.CLUSTER, CLUSTER_NAME)
+        yield _RequiredPermission(_ON_CLUSTER.get(kind, Operation.CLUSTER_ACTION), ResourceType.CLUSTER, CLUSTER_NAME)
 
 
 def _name_of(topic_id: bytes, image: MetadataImage) -> str | None:

@@ -1,4 +1,4 @@
-"""Creates users with exactly the rights that the reference gives to a program."""
+"""Creates users with exactly the permissions that the reference gives to a program."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from klamm.deploy.local import LocalCluster
 _CLAUSE = re.compile(r"(.+) on (?:the|all) (topic|group|transactional id|cluster)s?(.*)")
 
 
-class Right(NamedTuple):
+class RequiredPermission(NamedTuple):
     """One ACL, in the words of the guide."""
 
     operation: str
@@ -22,31 +22,31 @@ class Right(NamedTuple):
     name: str
 
 
-def documented_rights(program: str) -> list[Right]:
-    """Returns the rights in the row whose first cell, without its markup, is `program`."""
+def documented_permissions(program: str) -> list[RequiredPermission]:
+    """Returns the permissions in the row whose first cell, without its markup, is `program`."""
     page = (ROOT / "docs/reference/permissions.md").read_text(encoding="utf-8")
     without_links = re.sub(r"\[`?(.+?)`?\]\(.+?\)", r"\1", page)
     section = without_links.partition("## Permissions for each program")[2].partition("\n#")[0]
     [cell] = re.findall(rf"^\| {re.escape(program)} \| (.+) \|$", section, re.MULTILINE)
-    rights = []
+    permissions = []
     for clause in cell.split("; "):
         match = _CLAUSE.fullmatch(clause)
-        assert match, f"not a list of rights: {clause}"
+        assert match, f"not a list of permissions: {clause}"
         operations, kind, names = match.groups()
         for name in re.findall(r"`(.+?)`", names) or ["*"]:
-            rights += [Right(operation, kind, name) for operation in re.split(", | and ", operations)]
-    return rights
+            permissions += [RequiredPermission(operation, kind, name) for operation in re.split(", | and ", operations)]
+    return permissions
 
 
 class User:
-    """A new user with these rights and no others. `settings` are for the SDK, and `environment` is for commands."""
+    """A new user with only these permissions. `settings` are for the SDK, and `environment` is for commands."""
 
-    def __init__(self, cluster: LocalCluster, folder: Path, rights: Iterable[Right]) -> None:
+    def __init__(self, cluster: LocalCluster, folder: Path, permissions: Iterable[RequiredPermission]) -> None:
         self.name = f"user-{uuid.uuid4().hex[:8]}"
         self.password = cluster.add_user(self.name)
-        for right in rights:
-            operation = right.operation.replace("Configs", "_configs").lower()
-            resource = {} if right.kind == "cluster" else {right.kind.replace(" ", "_"): right.name}
+        for permission in permissions:
+            operation = permission.operation.replace("Configs", "_configs").lower()
+            resource = {} if permission.kind == "cluster" else {permission.kind.replace(" ", "_"): permission.name}
             cluster.allow(self.name, operation, **resource)
         self.settings = cluster.client_settings("klamm", self.name)
         login = {key: value for key, value in self.settings.items() if key != "bootstrap_servers"}
