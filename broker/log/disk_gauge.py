@@ -39,17 +39,16 @@ class DiskGauge:
         self.space: DiskSpace | None = None
         self.state: DiskState.ValueType = DISK_UNKNOWN
         self.free_bytes = NO_LIMIT
-        """As measured, without what was written since. Whoever appends to a log subtracts that, because a small disk
-        can fill up between two measurements.
-        """
-        self.client_floor = 0  # leaders append records of clients only if this much stays free
-        self.copy_floor = 0  # the same for followers
+        """As measured, less what was written since."""
+        self._client_floor = 0  # leaders append records of clients only if this much stays free
+        self._copy_floor = 0  # the same for followers
         self.refuses_copies = False  # followers copy no more records of clients
         self.has_waiting = False  # some follower waits until there is space
         self.is_exhausted = False  # nothing can be written
         self.refused = 0  # batches since the disk became full
         self._held_until_ms = 0
         self._hold_ms = _HOLD_MS
+        self._last_limits = (False, False)  # `refuses_copies` and `is_exhausted` at the last `release_waiting`
 
     @property
     def is_full(self) -> bool:
@@ -85,8 +84,8 @@ class DiskGauge:
             self.state = DISK_FULL
         else:
             self.state = DISK_UNKNOWN if space is None else _state_if_not_full(space, self.state)
-        self.client_floor = _NOTHING if self.is_full else reserve
-        self.copy_floor = _NOTHING if self.refuses_copies else reserve // 2
+        self._client_floor = _NOTHING if self.is_full else reserve
+        self._copy_floor = _NOTHING if self.refuses_copies else reserve // 2
 
     def ran_out(self, now_ms: int) -> None:
         """Notes that a write has failed because there was no space for it."""
@@ -98,25 +97,53 @@ class DiskGauge:
         self._held_until_ms = now_ms + self._hold_ms
         self.is_exhausted = self.refuses_copies = True
         self.state = DISK_FULL
-        self.client_floor = self.copy_floor = _NOTHING
+        self._client_floor = self._copy_floor = _NOTHING
 
-    def check(self, *, is_copy: bool, is_own_state: bool) -> None:
-        """Decides whether a batch may be written to a disk that is nearly full.
+    def admit(self, size_bytes: int, *, is_own_state: bool, is_copy: bool = False) -> None:
+        """Checks that a batch may be written. Call this before each append, and `note_written` for what is appended.
 
-        Call this before an append that would leave less free space than `client_floor`, or than `copy_floor` for a
-        copy. Coordinators' state may use the reserve.
-
+        :param size_bytes: the size of the batch
+        :param is_own_state: the batch is a coordinator's state, which may use the reserve
+        :param is_copy: a follower copies the batch from its leader
         :raises DiskFullError: there is no space for the batch
         """
+        if self.free_bytes - size_bytes >= (self._copy_floor if is_copy else self._client_floor):
+            return
         if is_own_state and not self.is_exhausted:
             return
         if is_copy:
             self.refuses_copies = True
-            self.copy_floor = _NOTHING
+            self._copy_floor = _NOTHING
         if not is_own_state:
             self.state = DISK_FULL
-            self.client_floor = _NOTHING
+            self._client_floor = _NOTHING
         raise self.refusal()
+
+    def note_written(self, size_bytes: int) -> None:
+        """Subtracts a write from the free space, because a small disk can fill up between two measurements."""
+        self.free_bytes -= size_bytes
+
+    def note_waiting(self) -> None:
+        """Notes that a follower copies nothing until `release_waiting` lets it try again."""
+        self.has_waiting = True
+
+    def release_waiting(self) -> bool:
+        """Returns True if the followers that wait for space should try again. Call this regularly.
+
+        They should if copies are accepted, or if the limits have changed since the last call.
+        """
+        limits = (self.refuses_copies, self.is_exhausted)
+        have_limits_changed = limits != self._last_limits
+        self._last_limits = limits
+        if not self.has_waiting or (self.refuses_copies and not have_limits_changed):
+            return False
+        self.has_waiting = self.refuses_copies
+        return True
+
+    def take_refused(self) -> int:
+        """Returns how many batches were refused, and starts counting again."""
+        refused, self.refused = self.refused, 0
+        return refused
 
     def refusal(self) -> DiskFullError:
         """Returns the error for a batch that is not written; it is counted."""

@@ -107,7 +107,10 @@ def _pass_segments(log: PartitionLog, count: int, now_ms: int | None) -> None:
         is_for_size = (
             bytes_max is not None and sum(segment.size for segment in islice(log.segments, count, None)) >= bytes_max
         )
-        log.state.due_ms = 0 if is_for_size or now_ms is None else max(log.state.due_ms, now_ms)
+        if is_for_size or now_ms is None:
+            log.state.deleted_regardless_of_age()
+        else:
+            log.state.deleted_by_age(now_ms)
         log.advance_log_start_to(end)
         if log.on_retention is not None:
             log.on_retention()

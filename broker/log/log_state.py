@@ -129,6 +129,10 @@ class LogState:
             self.store(self.stored)
             self._storage.note_rebuilt(f"{self.path} is damaged, old or missing", "memory")
 
+    def assume_durable(self, stored: StoredState) -> None:
+        """Lets summaries and the checkpoint repeat the version of `stored`, even if a full disk has refused it."""
+        self.durable_version = stored.version
+
     def begin_generation(self) -> None:
         """Makes all summaries old ones. Call this before compaction replaces segments."""
         self.store(self.stored._replace(generation=self.stored.generation + 1))
@@ -176,6 +180,28 @@ class LogState:
                     self.write_log_start(log_start_offset)
                 except OSError as error:  # after a restart, followers would keep more than they need
                     logger.warning("log_state_not_written path=%s error=%s", self.path, error)
+
+    def deleted_by_age(self, now_ms: int) -> None:
+        """Notes that the next deletion is of records that are too old at this wall-clock time."""
+        self.due_ms = max(self.due_ms, now_ms)
+
+    def deleted_regardless_of_age(self) -> None:
+        """Notes that the next deletion does not depend on a clock, so followers need not check it against theirs."""
+        self.due_ms = 0
+
+    def accept_explanation(self, offset: int, due_ms: int, log_start_offset: Offset) -> None:
+        """Takes over the leader's explanation of a deletion, if it reaches further than this log's; see `explain`."""
+        if offset > self.explained_to:
+            self.due_ms = due_ms
+            self.explain(offset, log_start_offset)
+
+    def explain_by_checkpoint(self, offset: int) -> None:
+        """Takes the log start that recovery has found in other files as explained, unless this file contradicts that.
+
+        A log start that moves without deleting a segment may only be in the checkpoint.
+        """
+        if not self.is_start_unexplained:
+            self.explained_to = max(self.explained_to, offset)
 
     def write_log_start(self, offset: Offset, *, is_moved: bool = False) -> None:
         """Writes the log start and its explanation, without waiting for the disk."""

@@ -273,9 +273,7 @@ class ReplicaGuard:
 
     def _accept(self, explanation: Explanation) -> None:
         log = self.replica.log
-        if explanation.explained_to > log.state.explained_to:
-            log.state.due_ms = explanation.due_ms
-            log.state.explain(explanation.explained_to, log.log_start_offset)
+        log.state.accept_explanation(explanation.explained_to, explanation.due_ms, log.log_start_offset)
 
     def _stop(self, stop: StopFollowing, response: LeaderResponse) -> None:
         replica = self.replica

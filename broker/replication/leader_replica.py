@@ -211,7 +211,6 @@ class LeaderReplica:
                 header = parse_header(records)  # nothing is written: it is a duplicate, or `_check_size` refuses it
         # The topic's settings may have become stricter since a batch was first appended, but its retry is still a
         # duplicate. If it were refused, the client would assume that it was not written, and write it again (rule 17).
-        disk = self._log.disk
         is_unusual = header.attributes & _UNUSUAL
         # Coordinators do not number the batches that they write in a producer's transaction.
         is_unnumbered = is_own_state and is_unusual > 0
@@ -219,8 +218,7 @@ class LeaderReplica:
             _check_size(header, config)
             if is_unusual:
                 self.guards.check(header, guard, is_own_state=is_own_state, is_first_leader=self.is_first)
-            if disk.free_bytes - len(records) < disk.client_floor:
-                disk.check(is_copy=False, is_own_state=is_own_state)
+            self._log.disk.admit(len(records), is_own_state=is_own_state)
             if prepared is None:
                 if self._host.validates_records or needs_preparation(header, config):
                     prepared = self._prepare(records, header, config, wall_ms, start)
@@ -258,8 +256,7 @@ class LeaderReplica:
         log = self._log
         clock = self._host.clock
         end_offset = self._log.log_end_offset
-        if log.disk.free_bytes - len(batches) < log.disk.client_floor:
-            log.disk.check(is_copy=False, is_own_state=False)
+        log.disk.admit(len(batches), is_own_state=False)
         try:
             log.append_as_follower(memoryview(batches), now_ms=clock.wall_ms(), gaps=gaps)
         finally:
@@ -269,7 +266,7 @@ class LeaderReplica:
                 self._appended(len(batches), clock.monotonic_ms())
 
     def _appended(self, size_bytes: int, now_ms: int) -> None:
-        self._log.disk.free_bytes -= size_bytes
+        self._log.disk.note_written(size_bytes)
         self._note_uncommitted(self._log.log_end_offset, size_bytes)
         if self._log.owes_flush:
             self._note_unflushed()
@@ -322,9 +319,7 @@ class LeaderReplica:
 
         :raises KafkaError: as `PartitionLog.append_marker`.
         """
-        disk = self._log.disk
-        if disk.free_bytes - MARKER_BYTES < disk.client_floor:
-            disk.check(is_copy=False, is_own_state=True)
+        self._log.disk.admit(MARKER_BYTES, is_own_state=True)
         appended = self._log.append_marker(
             marker, transaction_version, leader_epoch=self.state.leader_epoch, now_ms=wall_ms
         )
@@ -473,7 +468,7 @@ class LeaderReplica:
         :raises KafkaStorageError: the disk failed.
         """
         if offset >= self._log.log_start_offset:
-            self._log.state.due_ms = 0  # all that is gone was asked for now, whatever its age
+            self._log.state.deleted_regardless_of_age()  # all that is gone was asked for now, whatever its age
         if self._log.advance_log_start_to(offset):
             self.log_start_advanced()
 

@@ -28,7 +28,6 @@ from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ...transport.backoff import Backoff
-from ..log.disk_gauge import DiskGauge
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
 from ..log.log_repair import LogRepair
@@ -454,10 +453,7 @@ class Partition:
         if log.log_start_offset == log.log_end_offset:
             self._take_producers(data, response.fetch_offset)
         if response.has_records:
-            disk = self.log.disk
-            if disk.free_bytes - len(records) < disk.copy_floor:
-                self._check_space(disk)
-            disk.free_bytes -= len(records)
+            self._take_space(len(records))
             now_ms = self.host.clock.wall_ms()
             try:
                 log.append_as_follower(
@@ -559,7 +555,7 @@ class Partition:
 
     def _start_where_bucket_ends(self) -> None:
         end_offset = Offset(self.bucket.record.end_offset)
-        self.log.state.due_ms = 0
+        self.log.state.deleted_regardless_of_age()
         self.log.state.explain(end_offset, self.log.log_start_offset)
         self._start_over(end_offset)
 
@@ -707,13 +703,15 @@ class Partition:
         self.epoch_state.waits_for_space = False
         self.fetch_again()
 
-    def _check_space(self, disk: DiskGauge) -> None:
+    def _take_space(self, size_bytes: int) -> None:
+        disk = self.log.disk
         try:
-            disk.check(is_copy=True, is_own_state=self.topic in INTERNAL_TOPICS)
+            disk.admit(size_bytes, is_copy=True, is_own_state=self.topic in INTERNAL_TOPICS)
         except DiskFullError:
             self.epoch_state.waits_for_space = True
-            disk.has_waiting = True
+            disk.note_waiting()
             raise
+        disk.note_written(size_bytes)
 
     def _offer_role(self, error: DiskFullError) -> None:
         """Asks the controllers to let a replica with free space take over from this one."""
@@ -721,7 +719,7 @@ class Partition:
         if error.was_tried:
             self.log.disk.ran_out(now_ms)
             self.epoch_state.waits_for_space = self.leader is None
-            self.log.disk.has_waiting = True
+            self.log.disk.note_waiting()
         if self.in_isr and self.closed is None and now_ms >= self.epoch_state.next_offer_ms:
             self.epoch_state.next_offer_ms = now_ms + _OFFER_INTERVAL_MS
             self.epoch_state.offers_role = True

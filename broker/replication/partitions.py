@@ -125,7 +125,6 @@ class Partitions:
         self._unbegun: dict[Partition, None] = {}  # leaders that the full disk keeps from beginning
         self._offer_unbegun_ms = 0  # when to offer them to other brokers again
         self._ask_log_starts_ms = 0  # when followers that wait for space ask for them again
-        self._limits: dict[DiskGauge, tuple[bool, bool]] = {}  # of each disk, as followers know them
         self._roleless: dict[TopicIdPartition, int] = {}  # their log could not be created or emptied; when to retry
         self.flushes_before_acks = False  # some topic has set flush.messages
         self._flushes: dict[Partition, asyncio.Task[None]] = {}  # followers, which fetch again after the flush
@@ -381,11 +380,8 @@ class Partitions:
 
     def _wake_those_without_space(self, gauges: list[DiskGauge], now_ms: int) -> None:
         for gauge in gauges:
-            limits = (gauge.refuses_copies, gauge.is_exhausted)
-            if gauge.has_waiting and (limits != self._limits.get(gauge, (False, False)) or not gauge.refuses_copies):
-                gauge.has_waiting = gauge.refuses_copies
+            if gauge.release_waiting():
                 self._copy_again(gauge)
-            self._limits[gauge] = limits
         if any(gauge.has_waiting for gauge in gauges) and now_ms >= self._ask_log_starts_ms:
             self._ask_log_starts_ms = now_ms + LOOK_AGAIN_MS
             for partition in self.by_key.values():

@@ -191,7 +191,7 @@ class LogMover:
             size = await to_the_end(asyncio.to_thread(next, steps, None))
             if size is None:
                 return
-            move.target.disk.gauge.free_bytes -= size
+            move.target.disk.gauge.note_written(size)
             while size > 0 and self.bytes_per_second < LONG_MAX and self._may_go_on(move):
                 paid = min(size, max(self.bytes_per_second, 1))  # a second at most, because the limit may change
                 await asyncio.sleep(paid / max(self.bytes_per_second, 1))

@@ -67,8 +67,8 @@ class DiskWatch:
             )
             return
         if before == DISK_FULL:
-            logger.warning("disk_has_space folder=%s %s refused_batches=%d", self._folder, self._sizes(), gauge.refused)
-            gauge.refused = 0
+            refused = gauge.take_refused()
+            logger.warning("disk_has_space folder=%s %s refused_batches=%d", self._folder, self._sizes(), refused)
         if gauge.state == DISK_NEARLY_FULL:
             logger.warning("disk_nearly_full folder=%s %s", self._folder, self._sizes())
 

@@ -375,7 +375,7 @@ class LogManager:
         self._add(log)
         self.logs.noted_high_watermarks[name] = high_watermark
         self._housekeeping.created(log)
-        self.disk.gauge.has_waiting = True  # a follower may have waited for space on the other disk
+        self.disk.gauge.note_waiting()  # a follower may have waited for space on the other disk
         source._housekeeping.remove_later(old, log.config.file_delete_delay_ms)
         try:
             file_system.sync_folder(source._folder)

@@ -296,7 +296,7 @@ class LogLoader:
         if has_changed or stored != state.stored or not self._files.state.is_intact:
             state.store_if_space(stored)
         if check.state is not State.CURRENT:  # if the disk is full, the other files must go on showing that
-            state.durable_version = stored.version
+            state.assume_durable(stored)
         if not self._files.state.is_intact or verdict is Verdict.REBUILD:
             self._storage.note_rebuilt(f"{state.path} is damaged, old or missing", "the other files")
         if state.explained_to < self._start:  # otherwise the next checkpoint would pass for an explanation
@@ -316,8 +316,7 @@ class LogLoader:
         if known is None:
             # A log start that is too high would delete records on every replica, so two files must confirm it.
             known = sorted((last_run.deleted_below, marked, by_epochs))[1]
-        if not state.is_start_unexplained:  # a start that moves without deleting a segment may only be checkpointed
-            state.explained_to = max(state.explained_to, known)
+        state.explain_by_checkpoint(known)
         # The state file alone hides no record: the deletion that it announces may not have begun.
         known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.moved_below)
         if not segments:

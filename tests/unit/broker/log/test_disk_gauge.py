@@ -22,10 +22,8 @@ def gauge_at(*free_bytes: int, reserved_bytes: int | None = RESERVE) -> DiskGaug
 
 def refuses(gauge: DiskGauge, size: int = 0, *, own: bool = False, copy: bool = False) -> bool:
     """What a leader or a follower does before it appends."""
-    if gauge.free_bytes - size >= (gauge.copy_floor if copy else gauge.client_floor):
-        return False
     try:
-        gauge.check(is_copy=copy, is_own_state=own)
+        gauge.admit(size, is_copy=copy, is_own_state=own)
     except DiskFullError:
         return True
     return False
@@ -54,7 +52,7 @@ def test_clients_stop_at_the_reserve_and_followers_at_half_of_it(
 def test_what_is_appended_between_two_measurements_counts() -> None:
     """Also what a follower copies, whose broker leads other partitions."""
     gauge = gauge_at(RESERVE + 1_000)
-    gauge.free_bytes -= 600
+    gauge.note_written(600)
     assert not refuses(gauge, 400)
     assert refuses(gauge, 401)
     assert gauge.is_full and refuses(gauge)
