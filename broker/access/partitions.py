@@ -1,7 +1,7 @@
-"""Checks a client's permissions on the partitions of this broker. Both listeners produce and fetch through here.
+"""Checks a client's permissions on this broker's partitions. Both listeners produce and fetch through this module.
 
-Permissions are checked at each append and each read, so also when a fetch reads again after a wait (rule 29). Producing
-and fetching must stay fast, so the topics that were allowed are remembered here, until the rules of access change.
+Permissions are checked at each append and each read, including when a fetch reads again after waiting (rule 29). To
+keep that fast, the allowed topics are cached until the access rules change.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ if TYPE_CHECKING:
     from .client_watch import ClientWatch
 
 NAMES_MAX: Final = 10_000
-"""Remembered names of one kind for each client."""
+"""The most names that each of a client's caches holds."""
 WAIT_MS_MAX: Final = 300_000
 """The longest that a produce waits for replicas, or a fetch for records."""
 
 _WATCH_INTERVAL: Final = 100
 _FLAGS_POSITION: Final = 22
-"""In a batch: the low byte of its attributes."""
+"""The position, within a batch, of the low byte of its attributes."""
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 _REFUSED: Final = ProduceOutcome(_TOPIC, _TOPIC.message)
 _ID: Final = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -66,7 +66,7 @@ _Outcome = TypeVar("_Outcome")
 
 
 class ClientPartitions:
-    """Has the methods of `ReplicaManager`, `Appender` and `Reader` that clients may call."""
+    """Wraps the methods of `ReplicaManager`, `Appender` and `Reader` that clients may call, and checks permissions."""
 
     __slots__ = (
         "_client",
@@ -87,14 +87,14 @@ class ClientPartitions:
         self._watch = watch
         self.owner = client.identity.owner
         self.requester = Requester(self.owner, client.identity.user, client_id)
-        self._unwatched = 0  # requests without acks=all that pass before the watch sees the next
-        self._generation = 0  # of the authorizer, when it allowed everything below
+        self._unwatched = 0  # how many requests without acks=all to skip before one is reported to `_watch`
+        self._generation = 0  # the authorizer's generation for which the caches below are valid
         self._readable: set[str] = set()
         self._writable: set[str] = set()
         self._transactional_ids: set[str] = set()
 
     def _are_checked(self) -> bool:
-        """Returns False if everybody may do everything. Forgets what older rules allowed."""
+        """Returns True if permissions are enforced. Clears the caches if the access rules have changed."""
         generation = self._client.authorizer.generation
         if generation != self._generation:
             self._generation = generation
@@ -117,7 +117,7 @@ class ClientPartitions:
 
         Returns an outcome for every batch, or a future of them, and the batches that were admitted.
 
-        :param batches: an outcome stands for a batch that the listener has refused already
+        :param batches: the batches to append. A `ProduceOutcome` takes the place of one that the listener has refused.
         :param is_tool: see `produce_error`
         """
         admitted: list[PartitionProduce] = []
@@ -153,12 +153,12 @@ class ClientPartitions:
     def produce_error(
         self, topic: str, transaction: ProducerTransaction | None, is_tool: bool = False
     ) -> ProduceOutcome | None:
-        """Returns the outcome for all batches of a topic that the client may not write to; None if it may.
+        """Returns the refusal for all batches of a topic, or None if the client may write to it.
 
-        :param topic: "" if this broker does not know the topic's id yet. Nothing can be appended then, and the client
-            must hear that, not that it lacks a permission: it would give up.
-        :param is_tool: the client says that it is one of Kafka's tools, which write to internal topics. That proves
-            nothing, so it also needs a permission. Otherwise only coordinators write there.
+        :param topic: "" if this broker does not know the topic's id yet. The append then fails with a retriable error.
+            An authorization error would make the client give up.
+        :param is_tool: True if the client claims to be one of Kafka's tools, which write to internal topics. Anybody
+            can claim that, so the client also needs the CLUSTER_ACTION permission.
         """
         if self._are_checked():
             if transaction is not None and transaction.transactional_id not in self._transactional_ids:
@@ -189,7 +189,11 @@ class ClientPartitions:
         return ProduceOutcome(ErrorCode.POLICY_VIOLATION, refusal) if refusal else None
 
     def takes(self, beginning: PartitionProduce, size_bytes: int, transaction: ProducerTransaction | None) -> bool:
-        """Returns False if such a batch would be refused for the client's permissions, its size, or another leader."""
+        """Returns False if a batch would be refused for its size, a missing permission, or the wrong leader.
+
+        :param beginning: the first part of a batch that is still arriving
+        :param size_bytes: the size of the complete batch
+        """
         topic = beginning.topic
         if self.produce_error(topic, transaction) is not None:
             return False
@@ -201,15 +205,15 @@ class ClientPartitions:
         return size_bytes <= min(max(leader[0].config.max_message_bytes, USUAL_BATCH_BYTES_MAX), RECORD_BATCH_BYTES_MAX)
 
     def holds(self, admitted: Sequence[PartitionProduce], transaction: ProducerTransaction | None = None) -> bool:
-        """Passes the question on to `Appender.holds`."""
+        """Returns True if the buffers of these batches must still be kept; see `Appender.holds`."""
         return self._replicas.appender.holds(admitted, transaction)
 
     def wait_for_capacity(
         self, batches: Iterable[PartitionProduce], *, is_transactional: bool
     ) -> Awaitable[None] | None:
-        """Returns what to await before `append`, or None.
+        """Returns an awaitable that the caller must wait for before `append`, or None if there is capacity now.
 
-        For a listener that does not limit the memory of its requests.
+        This is for listeners that do not limit the memory of their requests themselves.
         """
         return self._replicas.appender.wait_for_capacity(batches, is_transactional=is_transactional)
 
@@ -232,7 +236,8 @@ class ClientPartitions:
             return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
-        allowed = fetch.replace(partitions=readable, first=first, caught_up=None)  # the places have changed
+        # `caught_up` is keyed by index in the list of partitions, and those indexes have changed.
+        allowed = fetch.replace(partitions=readable, first=first, caught_up=None)
         return with_refused(self._replicas.reader.read(allowed, self.owner, self.requester), refused)
 
     def wait_for_records(
@@ -310,7 +315,7 @@ class ClientPartitions:
         allowed = self._client.topics(Operation.DELETE, (deletion.topic_partition.topic for deletion in deletions))
         rest = [deletion for deletion in deletions if deletion.topic_partition.topic in allowed]
         for topic, number in dict.fromkeys(deletion.topic_partition for deletion in rest):
-            if self._replicas.partitions.get(topic, number) is not None:  # first, as the client need not wait
+            if self._replicas.partitions.get(topic, number) is not None:  # log first, because the client may disconnect
                 self._client.log_change("records_deletion_requested", topic=topic, partition=number)
         outcomes = iter(await self._replicas.delete_records(rest, timeout_ms) if rest else ())
         return [
@@ -322,7 +327,7 @@ class ClientPartitions:
 def transaction_error(records: Buffer, transaction: ProducerTransaction | None) -> ProduceOutcome | None:
     """Refuses a transactional batch in a request without a transactional id.
 
-    There would be nothing to check permissions for, and producer ids can be guessed (CVE-2018-17196).
+    Without the id, no permission could be checked, and an attacker can guess producer ids (CVE-2018-17196).
     """
     if transaction is None and len(records) >= HEADER_SIZE and records[_FLAGS_POSITION] & TRANSACTIONAL_FLAG:
         return _NO_TRANSACTIONAL_ID
@@ -330,7 +335,7 @@ def transaction_error(records: Buffer, transaction: ProducerTransaction | None) 
 
 
 def _internal_batch_error(records: Buffer) -> ProduceOutcome | None:
-    """Refuses slow-to-check batches for internal topics: the records of coordinators must not wait behind them."""
+    """Refuses a batch for an internal topic if it is slow to validate, because it would delay the coordinators."""
     header = parse_header(records)
     if header.compression or header.record_count > IN_LINE_RECORDS_MAX:
         limit = f"an internal topic takes uncompressed batches of at most {IN_LINE_RECORDS_MAX} records"
@@ -339,14 +344,14 @@ def _internal_batch_error(records: Buffer) -> ProduceOutcome | None:
 
 
 def limit_wait(wait_ms: int) -> int:
-    """Returns how long the broker waits if a client asks for this time."""
+    """Limits the waiting time that a client asks for to the range from 0 to `WAIT_MS_MAX`."""
     return max(0, min(wait_ms, WAIT_MS_MAX))
 
 
 def with_refused(outcomes: Sequence[_Outcome], refused: Mapping[int, _Outcome]) -> list[_Outcome]:
-    """Returns the outcomes of a whole request.
+    """Merges the refused partitions back into the outcomes, in the order of the request.
 
-    `refused` has those of the partitions that were left out, by their places.
+    :param refused: the outcomes of the refused partitions, by their index in the request
     """
     rest = iter(outcomes)
     return [refused[place] if place in refused else next(rest) for place in range(len(outcomes) + len(refused))]
@@ -359,13 +364,14 @@ def _later_with_refused(
         return with_refused(await appended, refused)
 
     merged = asyncio.ensure_future(merge())
-    merged.add_done_callback(lambda _: appended.cancel())  # a task that is cancelled before it runs would not do it
+    # Cancel `appended` explicitly, because the task would not do so if it were cancelled before it started.
+    merged.add_done_callback(lambda _: appended.cancel())
     return merged
 
 
 def _remember(names: set[str], name: str) -> None:
     if len(name) > MAX_TOPIC_NAME_LENGTH:
-        return  # clients can make up any number of long names, and fill the memory
+        return  # otherwise a client could fill the memory with long, invented names
     if len(names) >= NAMES_MAX:
         names.clear()
     names.add(name)

@@ -1,7 +1,7 @@
-"""Loads a shard: reads its partition, waits until what was read is safe, and has the shard take it over.
+"""Loads a shard: reads its partition, waits until the records are replicated, and fills the shard with them.
 
-Every record that is in the log when the leadership begins is applied. But clients see none of them until all in-sync
-replicas have them, because a record that was shown must survive the next failover (rule 21).
+Every record that is in the log when the leadership begins is applied. Clients see none of them until all in-sync
+replicas have them, because a record that a client has seen must survive the next failover (rule 21).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _SLICE_MS: Final = 5
 
 
 async def load(shard: Shard[Any]) -> None:
-    """Makes the shard ACTIVE, however often it takes. Also returns when the shard is closed."""
+    """Loads the shard, and retries until it is ACTIVE or closed."""
     while not shard.closed:
         try:
             if await _load(shard):
@@ -95,7 +95,10 @@ async def _read(shard: Shard[Any], replay: Replay) -> int:
 
 
 async def _committed(shard: Shard[Any], end_offset: Offset) -> ErrorCode:
-    """Waits for the replicas, however long there are too few: what was read stays true while the leadership lasts."""
+    """Waits until the log is committed up to `end_offset`, and keeps waiting while there are too few replicas.
+
+    The log need not be read again, because its records cannot change while this broker leads it.
+    """
     while True:
         error = await shard.log.committed(end_offset, _COMMIT_WAIT_MS)
         if shard.closed or error not in _TOO_FEW_REPLICAS:
@@ -108,7 +111,7 @@ def _log_wait(shard: Shard[Any], error: ErrorCode) -> None:
 
 
 async def _in_slices(shard: Shard[Any], steps: Iterable[object]) -> None:
-    """Takes all steps, letting other tasks run in between. Ends early when the shard is closed."""
+    """Runs all steps, and lets other tasks run in between. Returns early if the shard is closed."""
     began_ms = shard.clock.monotonic_ms()
     for _ in steps:
         if shard.clock.monotonic_ms() - began_ms >= _SLICE_MS:

@@ -1,13 +1,13 @@
-"""The coordinator of all keys of one partition of a state topic, for one leader epoch of this broker.
+"""A shard coordinates all keys in one partition of a state topic, for one leader epoch of this broker.
 
     from        to          when
-    LOADING     ACTIVE      the whole log is read, and every replica in sync has what was read
+    LOADING     ACTIVE      the whole log is read, and every in-sync replica has what was read
     LOADING     CLOSED      the leadership is over
     ACTIVE      CLOSED      the leadership is over: every waiting request gets NOT_COORDINATOR, at once
 
-While LOADING, `check` answers COORDINATOR_LOAD_IN_PROGRESS. The state machines of the shard decide (`effects.py`), and
-the shard acts. Effects are carried out in order, nothing is changed across an await, and after an await the state is
-checked again. Each coordinator subclasses the shard to define its keys and their state machines.
+While the shard is LOADING, `check` returns COORDINATOR_LOAD_IN_PROGRESS. Each key has a state machine that decides what
+to do (`effects.py`), and the shard carries out these effects in order. No change spans an await, and the state is
+checked again after each await. Each coordinator subclasses `Shard` to define its keys and their state machines.
 """
 
 from __future__ import annotations
@@ -38,7 +38,9 @@ A = TypeVar("A")
 M = TypeVar("M", bound=StateMachine)
 
 _LOADED_AT_ONCE: Final = 2
-"""Each load takes part of every time slice. With two, one long log does not hold up all others."""
+"""How many shards read their logs at once. Each takes time from the event loop, but with only one at a time, a long log
+would block all others.
+"""
 
 
 class ShardState(Enum):
@@ -49,23 +51,23 @@ class ShardState(Enum):
 
 @dataclass(slots=True, kw_only=True)
 class ShardContext:
-    """What all shards of one coordinator share. A coordinator may derive its own from it."""
+    """What all shards of one coordinator share. A coordinator may subclass it."""
 
     clock: Clock
     timer: DeadlineTimer[Entry[Any]]
-    guard: Callable[[Callable[[], None]], None]  # runs what the event loop calls; a failure is fatal
-    append_timeout_ms: int  # how long an append waits for the replicas in sync
-    read_bytes: int  # about how much of a log is read at a time
+    guard: Callable[[Callable[[], None]], None]  # runs a callback, and treats an exception as fatal
+    append_timeout_ms: int  # how long an append waits for the in-sync replicas
+    read_bytes: int  # roughly how much of a log is read at a time
     ids: StateBudget  # counts the entries of all shards
-    memory: StateBudget  # counts the bytes that their records stand for
+    memory: StateBudget  # counts the estimated memory of the state in all shards
     loading: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_LOADED_AT_ONCE))
 
 
 class Shard(ABC, Generic[M]):
-    """Keeps the state machines of one partition and carries out their effects. Lives on one event loop."""
+    """Keeps the state machines of one partition and carries out their effects. Use it on one event loop only."""
 
     refusal = ErrorCode.NONE
-    """The error for an append that exceeds its user's share. With NONE, the coordinator must check requests itself."""
+    """The error for an append that exceeds its user's budget. With NONE, the coordinator must check that itself."""
 
     def __init__(self, log: StateLog, topic_id: TopicId, context: ShardContext) -> None:
         self.log = log
@@ -82,7 +84,7 @@ class Shard(ABC, Generic[M]):
     def __str__(self) -> str:
         return str(self.log)
 
-    # --- what the user adds ---
+    # --- methods for subclasses to override ---
 
     @abstractmethod
     def new_replay(self) -> Replay:
@@ -90,11 +92,11 @@ class Shard(ABC, Generic[M]):
 
     @abstractmethod
     def take_over(self, replay: Any) -> Iterable[object]:
-        """Fills the shard with what a replay of `new_replay` has found, in steps: every replica in sync has it now."""
+        """Fills the shard from the finished replay, one step per iteration. All its records are committed by now."""
 
     @staticmethod
     def value_factor(key: bytes) -> int:
-        """Returns the memory that each byte takes in the value of a record with this key."""
+        """Returns how many bytes of memory each byte of a record's value needs, given the record's key."""
         return PARSED_FACTOR
 
     def activated(self) -> None:
@@ -106,10 +108,10 @@ class Shard(ABC, Generic[M]):
     def replaced(self, entry: Entry[M], before: M) -> None:
         """Runs when another state machine has taken the place of `before` in the entry."""
 
-    # --- life ---
+    # --- lifecycle ---
 
     def find_accounts(self) -> Iterable[None]:
-        """Finds out, in steps, for whom each loaded key counts: the user who wrote its last record."""
+        """Assigns each loaded key to the account of the user who wrote its last record, one key per iteration."""
         for key, account in self.ledger.accounts():
             self._loaded_accounts[key] = account
             yield None
@@ -141,7 +143,7 @@ class Shard(ABC, Generic[M]):
         return self.state is ShardState.CLOSED
 
     def check(self) -> ErrorCode:
-        """Returns NONE if the shard may answer now. To be asked again after each await (rule 11)."""
+        """Returns NONE if the shard may respond now. Call it again after each await (rule 11)."""
         if self.state is ShardState.LOADING:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         if self.state is ShardState.CLOSED or not self.log.leads():
@@ -151,7 +153,7 @@ class Shard(ABC, Generic[M]):
     # --- entries ---
 
     def has_room_for(self, key: str, user: str) -> bool:
-        """Returns True if the user's share allows a new key. A refusal is reported."""
+        """Returns True if the user's budgets allow a new key. The budget reports a refusal."""
         account = account_of(user)
         context = self.context
         return context.ids.allows(account, 1, user) and context.memory.allows(
@@ -159,13 +161,13 @@ class Shard(ABC, Generic[M]):
         )
 
     def act_for(self, entry: Entry[M], user: str) -> None:
-        """Charges what the entry adds from now on to this user, including what timers and other brokers cause."""
+        """Charges the entry's future growth to this user, even if a timer or another broker causes it."""
         if user:
             entry.user = user
             entry.account = account_of(user)
 
     def add(self, key: str, machine: M, user: str = "") -> Entry[M]:
-        """Enters a key that is not there yet, whether or not the user has room for it."""
+        """Adds a new key without checking the user's budget."""
         entry = self.entries[key] = Entry(self, key, machine)
         entry.account = self._loaded_accounts.get(key, "")
         self.act_for(entry, user)
@@ -173,7 +175,7 @@ class Shard(ABC, Generic[M]):
         return entry
 
     def holds(self, entry: Entry[M]) -> bool:
-        """Returns False once the entry was removed, even if its key has come back."""
+        """Returns False once the entry has been removed, even if its key was added again."""
         return self.entries.get(entry.key) is entry
 
     def remove(self, entry: Entry[M]) -> None:
@@ -188,9 +190,9 @@ class Shard(ABC, Generic[M]):
     async def ask(
         self, entry: Entry[M], machine: M, begin: Callable[[Ticket, int], Effects], refuse: Callable[[ErrorCode], A]
     ) -> A:
-        """Passes a request to `machine`, and waits for the answer.
+        """Passes a request to `machine`, and waits for the response.
 
-        `machine` is that of the entry, or one that takes its place with its first append.
+        `machine` is either the entry's state machine, or a new one that replaces it with its first append.
         """
         ticket, future = self.waiters.begin(refuse)
         try:
@@ -206,7 +208,7 @@ class Shard(ABC, Generic[M]):
             self.waiters.end(ticket)
 
     def carry_out(self, entry: Entry[M], machine: M, effects: Effects) -> None:
-        """Does what a state machine decided, in its order; then sees to its next deadline."""
+        """Carries out a state machine's effects in order, and then schedules its next deadline."""
         for effect in effects:
             if isinstance(effect, Reply):
                 self.waiters.respond(effect.ticket, effect.response)
@@ -240,15 +242,15 @@ class Shard(ABC, Generic[M]):
         self.queue.now(Write(effect.records, appended, done, None, entry.account, entry.user, self.refusal))
 
     async def committed_through(self, end_offset: int) -> ErrorCode:
-        """Returns NONE once every replica in sync has the log before `end_offset`. This is the read barrier."""
+        """Returns NONE once every in-sync replica has the log up to `end_offset`. Reads wait for this first."""
         if self.log.high_watermark() >= end_offset:
             return self.check()
         return await self.outcome_of(self.log.committed(Offset(end_offset), self.context.append_timeout_ms))
 
     async def outcome_of(self, work: Awaitable[ErrorCode]) -> ErrorCode:
-        """Returns the outcome of a call of the log, or NOT_COORDINATOR as soon as the leadership is over.
+        """Waits for an operation on the log and returns its result, or NOT_COORDINATOR as soon as the shard closes.
 
-        NONE means that the shard may go on at once.
+        NONE also means that `check` has just passed, so the caller need not repeat it.
         """
         ticket, future = self.waiters.begin(lambda error: error)
         waiting = asyncio.ensure_future(work)
@@ -268,7 +270,10 @@ class Shard(ABC, Generic[M]):
     # --- time ---
 
     def schedule(self, entry: Entry[M]) -> None:
-        """Enters the next deadline in the timer. One that was put off is noticed when the old one comes."""
+        """Sets the timer to the entry's next deadline.
+
+        If the deadline has moved later, the timer stays as it is, and `tick` sets it again when it fires.
+        """
         deadline_ms = entry.machine.next_deadline_ms()
         if deadline_ms is None or (entry.deadline_ms is not None and entry.deadline_ms <= deadline_ms):
             return
@@ -280,7 +285,7 @@ class Shard(ABC, Generic[M]):
         timer.add(entry, max(deadline_ms - self.clock.monotonic_ms(), 0))
 
     def tick(self, entry: Entry[M]) -> None:
-        """Handles a deadline of the entry that has come."""
+        """Handles an entry whose deadline has passed."""
         entry.deadline_ms = None
         if self.state is ShardState.ACTIVE:
             self.carry_out(entry, entry.machine, entry.machine.tick(self.clock.monotonic_ms()))

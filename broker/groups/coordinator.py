@@ -1,8 +1,8 @@
-"""The group coordinator of one broker: what Kafka clients and the SDK may ask of it, one method for each request.
+"""The group coordinator of one broker, with one method for each request of Kafka's clients and the SDK.
 
-Each method finds the shard of the group, there the group, and has the group decide; `coordination/` does the rest.
-The rules of a group are in `classic/` and `consumer/`, those of committed offsets in `offsets.py`,
-`transaction_offsets.py` and `offset_removal.py`.
+Each method finds the group in its shard, and lets the group decide on the request. The code in `coordination/` loads
+and writes the state. The rules for groups are in `classic/` and `consumer/`. The rules for committed offsets are in
+`offsets.py`, `transaction_offsets.py` and `offset_removal.py`.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ _PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 
 
 class GroupCoordinator(Coordinator["GroupShard"]):
-    """Serves all requests about groups and their offsets. Call `start` before the first metadata."""
+    """Serves all requests about groups and their offsets. Call `start` before passing it any metadata."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         self.budgets: Final = (self._context.ids, self._context.memory, self._context.members)
 
     async def start(self) -> None:
-        """Begins to look for expired offsets."""
+        """Starts the task that removes expired offsets."""
         self._run_in_background(self._expire(), "offsets-expiry")
 
     async def _expire(self) -> None:
@@ -150,16 +150,16 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             due.clear()
             for shard in tuple(self._shards.values()):
                 await OffsetRemoval(shard).expire()
-                await asyncio.sleep(0)  # `expire` itself lets others run only if it takes long
+                await asyncio.sleep(0)  # `expire` yields to other tasks only if it runs for a long time
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> GroupShard:
         return GroupShard(log, topic_id, self._context)
 
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Tells the shards of the new topics.
+        """Tells the shards that the topics have changed.
 
-        That includes shards whose log is suspended: it may come back in the same epoch, and nobody would tell the
-        groups then.
+        This includes shards whose log is suspended. Such a log may resume in the same epoch, and its groups would
+        otherwise miss the change.
         """
         self._context.factory.topics = ImageTopics(new, self.epoch_floor.current)
         deleted = {topic.name: topic for topic in old.topics.values() if topic.topic_id not in new.topic_names}
@@ -171,11 +171,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
                 shard.topics_deleted(list(deleted))
 
     def _shard_of_group(self, group_id: str) -> GroupShard | ErrorCode:
-        """Returns the shard like `_shard`, but refuses the empty id. Only offsets may be committed for it, as ever."""
+        """Like `_shard`, but refuses the empty group id. As in Kafka, that id can still be used for offsets."""
         return self._shard(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
 
     def shard_of(self, group_id: str) -> GroupShard | ErrorCode:
-        """Returns the shard of a group if it serves, for test clusters."""
+        """Returns the group's shard, or an error if the shard cannot serve requests. Test clusters use this."""
         return self._shard(group_id)
 
     # --- the classic protocol ---
@@ -201,7 +201,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     async def sync(self, request: SyncRequest) -> SyncResult:
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
-            # Consumers give up on COORDINATOR_LOAD_IN_PROGRESS here. The rebalance is lost anyway, as in Kafka.
+            # Consumers treat COORDINATOR_LOAD_IN_PROGRESS as fatal in SyncGroup. As in Kafka, they are told to rejoin
+            # instead, because the rebalance is lost anyway.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
         entry_and_group = group_of_member(shard, request.group_id)
@@ -216,7 +217,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     def heartbeat(self, request: HeartbeatRequest) -> ErrorCode:
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
-            # While a group is loaded its members count as alive, as in Kafka: they need not know.
+            # As in Kafka, heartbeats succeed while the group is loading, so its members are not disturbed.
             return ErrorCode.NONE if shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else shard
         entry_and_group = group_of_member(shard, request.group_id)
         if entry_and_group is None:
@@ -227,7 +228,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return error
 
     async def leave(self, request: LeaveRequest) -> LeaveResult:
-        """Removes members. Administrators also remove members of other kinds of groups with it."""
+        """Removes members from a group. Administrators also use this for groups that are not classic."""
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             return LeaveResult(shard)
@@ -264,7 +265,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     @cached_property
     def share_state(self) -> StateKeeper:
-        """What the leaders of share partitions may ask."""
+        """The object that serves requests from the leaders of share partitions."""
         leaders = PartitionLeaders(lambda: self._image, self._ask_broker)
         return StateKeeper(self._shard_of_group, leaders, self._refresh)
 
@@ -274,7 +275,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     @cached_property
     def share_offsets(self) -> OffsetAdmin:
-        """What operators may ask about these partitions."""
+        """The object that serves operators' requests about the offsets of share groups."""
         return OffsetAdmin(self.share_state, self._shard_of_group)
 
     async def share_heartbeat(self, request: ShareHeartbeatRequest) -> ShareHeartbeatResult:
@@ -310,11 +311,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- offsets ---
 
     async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
-        """Commits offsets. The empty group id is allowed, as ever."""
+        """Commits offsets. As in Kafka, the empty group id is allowed."""
         return await self._commit(request, self._shard, lambda shard, left: ShardOffsets(shard).commit(left))
 
     async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
-        """Commits offsets that count once the producer's transaction is committed."""
+        """Commits offsets that take effect when the producer's transaction commits."""
         offsets = replace(request.offsets, is_transactional=True)
         if request.producer_id < 0 or not 0 <= request.producer_epoch <= _PRODUCER_EPOCH_MAX:
             return OffsetCommitResult((ErrorCode.INVALID_REQUEST,) * len(offsets.offsets))
@@ -330,7 +331,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard_of: Callable[[str], GroupShard | ErrorCode],
         write: Callable[[GroupShard, OffsetCommitRequest], Awaitable[OffsetCommitResult]],
     ) -> OffsetCommitResult:
-        """Writes the offsets that are for a partition that exists, and returns an error for all others."""
+        """Writes the offsets of partitions that exist, and returns an error for each of the others."""
         topics = self._commit_topics
         if not await topics.knows(request.offsets):
             return OffsetCommitResult((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
@@ -358,9 +359,9 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     ) -> ErrorCode:
         """Writes the marker of a transaction into this partition of __consumer_offsets.
 
-        NONE once every replica in sync has it, and every fetch of offsets shows what it did. While this broker does not
-        coordinate the partition's groups, or not in this leader epoch (None: any): NOT_LEADER_OR_FOLLOWER, so that the
-        marker is sent again.
+        Returns NONE once every in-sync replica has the marker and offset fetches show its effect. Returns
+        NOT_LEADER_OR_FOLLOWER if this broker does not coordinate the partition's groups in `leader_epoch` (None allows
+        any epoch). The sender then retries.
         """
         shard = None if self._down else self._shards.get(partition)
         if shard is None or shard.check() is not ErrorCode.NONE or leader_epoch not in (None, shard.log.leader_epoch):
@@ -370,8 +371,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
         """Returns a group's offsets.
 
-        The answer is true at the moment of the request: a deposed coordinator might show older offsets than those that
-        its successor has acked (rule 21).
+        The broker first confirms that it is still the coordinator. If it had been replaced without knowing it, it could
+        return older offsets than those that its successor has acknowledged (rule 21).
         """
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
@@ -395,7 +396,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- lists, descriptions, deletion ---
 
     def groups(self) -> Iterator[Group]:
-        """Yields the groups that this broker coordinates. They may change while this iterates."""
+        """Yields the groups that this broker coordinates. The groups may change during the iteration."""
         for shard in self._active_shards():
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
@@ -409,7 +410,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return shard.offsets.committed(group_id)
 
     def committed_offsets(self) -> Iterator[tuple[str, OffsetsOfGroup]]:
-        """Yields the committed offsets of this broker's groups, including those that have only offsets."""
+        """Yields the committed offsets of this broker's groups, including groups that consist only of offsets."""
         for shard in self._active_shards():
             shard.settle_offsets()
             for group_id in shard.offsets.group_ids():
@@ -418,11 +419,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     async def list_groups(
         self, states: Collection[str], types: Collection[str], served: set[int] | None = None
     ) -> tuple[ErrorCode, list[ListedGroup]]:
-        """Returns all groups that this broker coordinates, in one of the states and of one of the types; none named:
-        any.
+        """Lists the groups that this broker coordinates, filtered by state and type. An empty filter allows all.
 
-        COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded. The partitions of the offsets topic whose groups are
-        in the list are added to `served`.
+        The error is COORDINATOR_LOAD_IN_PROGRESS while any shard is still loading.
+
+        :param served: a set that receives the numbers of the `__consumer_offsets` partitions that the list covers
         """
         if self._down:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE, []
@@ -458,7 +459,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await ask_each(group_ids, describe)
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
-        """Deletes groups without members, with their offsets and their settings."""
+        """Deletes groups that have no members, together with their offsets and settings."""
         if group_ids:  # their settings may just have been changed through another broker
             await self._refresh.wait_briefly()
         return await ask_each(group_ids, self._delete_group)

@@ -1,8 +1,9 @@
-"""One client's connection: requests in, responses out in the order of the requests.
+"""One client's connection. It reads requests, and sends the responses in the same order.
 
-A request begins once all requests ahead of it are answered. Only produce requests are pipelined: one may begin while
-earlier ones, already appended, wait for replicas. There is no task per connection, and none for a request that is
-answered at once. `dispatch.py` calls the handlers; at a listener with SASL, `sasl_login.py` sees each request first.
+A request begins once all earlier requests are answered. Only produce requests are pipelined: one may begin while
+earlier ones have been appended and are waiting for replicas. Connections have no task of their own, and neither do
+requests that are answered at once. `dispatch.py` calls the handlers. On a listener with SASL, `sasl_login.py` sees each
+request first.
 
 Backpressure: the broker stops reading from a client that sends too fast or does not read its responses. When a client
 disconnects, its waiting requests are cancelled.
@@ -41,21 +42,21 @@ QUEUED_REQUESTS_MAX: Final = 16
 PIPELINED_MAX: Final = 256
 """How many produce requests of one connection may wait for replicas at the same time."""
 WRITE_BUFFER_BYTES: Final = 128 * 1024
-"""No further request of a connection begins while the kernel has yet to take more than this of its responses."""
+"""No new request begins while more than this many response bytes of the connection wait to be written to the socket."""
 
 _SHORT_READ_BYTES: Final = 4096
-"""For one read before the login, or while the user has no memory for requests left."""
+"""The most bytes in one read before the login, or while the user has no memory left for requests."""
 _PLAIN_READ_AHEAD_BYTES: Final = 64 * 1024
 _TLS_READ_AHEAD_BYTES: Final = 768 * 1024
-"""A transport with TLS has buffers of its own, and goes on filling them after reading was paused."""
+"""A TLS transport has its own buffers, and keeps filling them after reading is paused."""
 _CLOSE_DELAY_SECONDS: Final = 0.2
-"""From the response that a login has failed until the connection is closed."""
+"""The delay between the response to a failed login and closing the connection."""
 _PRODUCE: Final = b"\0\0"
 _PIPELINED: Final = {key: struct.pack(">h", key) for key, api in APIS.items() if api.pipelined}
 
 
 class Connection(asyncio.BufferedProtocol):
-    """Made by the listener for each connection that it accepts."""
+    """One client connection. The listener creates one for each connection that it accepts."""
 
     __slots__ = (
         "_broker",
@@ -101,19 +102,19 @@ class Connection(asyncio.BufferedProtocol):
         self._paused = False
         self._closing = False
         self._draining = False
-        self._resting = False  # the time slice is over: other tasks run before the next request begins
+        self._resting = False  # True while the connection lets other tasks run, because it has used up its time slice.
         self._throttled_until = 0.0  # by the event loop's clock; 0: the client is within its quotas
         self._throttle: asyncio.TimerHandle | None = None
         self._unsent_bytes = 0  # response bytes in memory, since writing was paused
-        self._unread_bytes = 0  # how many of them were unread at the last check
-        self._requests_bytes = 0  # complete requests that wait, or whose bytes are needed until they are answered
+        self._unread_bytes = 0  # the response bytes that the client had not read at the last check
+        self._requests_bytes = 0  # the bytes of queued requests, and of running ones that still need their bytes
         self.connection_id = connection_id
         self.peer = ""
         self._client = NOBODY  # as last reported to `limits`
         self.user = ""
         self.read_ahead_bytes = _PLAIN_READ_AHEAD_BYTES
         self.is_waiting = False
-        # Memory for the request that is still arriving, and for complete ones, as last reported to `limits`.
+        # The memory of the partly received request, and that of the complete requests, as last reported to `limits`.
         self.unfinished_bytes = 0
         self.complete_bytes = 0
         self.active_at = self._now()
@@ -123,7 +124,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._listener.name
 
     def described(self) -> OpenConnection:
-        """Describes who is connected, and for how long. A client that waits for a response is not idle."""
+        """Describes the client, and the connection's age and idle time. Waiting for a response is not idling."""
         dispatcher = self._dispatcher
         login = self._login
         return OpenConnection(
@@ -165,7 +166,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._listener, self._dispatcher, self._frames, self._transport
             )
             self._login = login
-            # A connection that came too soon after others must wait first. That is not part of its time for the login.
+            # A new connection may be throttled first. That delay does not count toward its login timeout.
             login_refusal = login.opened(self, self._rest, self._throttled_until)
             self._resting = login.is_queued()
             refusal = refusal or login_refusal
@@ -173,16 +174,19 @@ class Connection(asyncio.BufferedProtocol):
             self.close(refusal)
 
     def _certificate(self) -> bytes | None:
-        """Returns the certificate that says who the client is, if it has shown one by TLS.
+        """Returns the TLS certificate that identifies the client, or None.
 
-        With SASL only the login says so. TLS has checked the certificate, but it needs no name, as in Kafka.
+        With SASL, only the login identifies the client. TLS still verifies the certificate, but it need not contain a
+        name, as in Kafka.
         """
         tls = self._transport.get_extra_info("ssl_object")
         return None if tls is None or self._listener.sasl is not None else tls.getpeercert(binary_form=True)
 
     def _throttle_new(self, pause_ms: int) -> None:
-        """Delays a connection that came too soon after others. If its address has exceeded its quota, the connection
-        is closed after the delay (KIP-612)."""
+        """Delays a new connection if connections are being opened too quickly.
+
+        If the client's address has exceeded its quota, the connection is closed after the delay (KIP-612).
+        """
         quotas = self._broker.quotas
         refused_ms = quotas.pause_for_connection(self._dispatcher.client.host) if quotas.are_set else 0
         if refused_ms:
@@ -202,7 +206,8 @@ class Connection(asyncio.BufferedProtocol):
             self._throttle.cancel()
         queue, self._queue = self._queue, deque()
         for frame in queue:
-            if frame.startswith(_PRODUCE):  # as in Kafka: a client with acks=0 relies on it
+            # As in Kafka, queued produce requests are still appended. Clients with acks=0 rely on that.
+            if frame.startswith(_PRODUCE):
                 self._begin(frame)
         for slot in self._running:
             if slot.work is not None:
@@ -216,12 +221,12 @@ class Connection(asyncio.BufferedProtocol):
         if login is not None:
             login.closed()
         if self.read_ahead_bytes == _TLS_READ_AHEAD_BYTES:
-            # uvloop's TLS keeps this object's methods. In that cycle, the buffers of both would stay in memory until
-            # the next garbage collection, outside of all limits.
+            # uvloop's TLS layer keeps references to this object's methods. That reference cycle would keep the buffers
+            # of both in memory until the next garbage collection, and no limit would count them.
             self._transport.set_protocol(asyncio.BufferedProtocol())
 
     def eof_received(self) -> bool:
-        return False  # close: the client reads no responses
+        return False  # close the connection, because the client will read no more responses
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = self._frames.buffer()
@@ -263,7 +268,7 @@ class Connection(asyncio.BufferedProtocol):
         self._settle()
 
     def _refuse_frame(self, reason: str) -> None:
-        """Closes the connection, after a hint for a client that speaks another protocol."""
+        """Closes the connection. If the client speaks another known protocol, it first gets a hint in that protocol."""
         other = None if self._dispatcher.has_seen_header else recognize(self._frames.refused)
         if other is not None:
             if other.response:
@@ -314,7 +319,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _note_unread(self) -> None:
         self._unread_bytes = self._outbox.unsent_bytes
-        # Count whole pieces: each stays in memory until its last byte is sent.
+        # Count whole buffers, because each stays in memory until its last byte is sent.
         self._note_unsent(max(self._unsent_bytes, self._unread_bytes, self._outbox.flushed_bytes))
 
     def _note_unsent(self, size: int) -> None:
@@ -330,9 +335,7 @@ class Connection(asyncio.BufferedProtocol):
     # --- closing ---------------------------------------------------------------------------------------------
 
     def is_idle(self) -> bool:
-        """Returns True if no request is being served, or if the client does not read its responses and so waits for
-        none.
-        """
+        """Returns True if no request is in progress, or if the client is not reading its responses."""
         return self.has_unread_responses() or not self._running
 
     def has_unread_responses(self) -> bool:
@@ -343,7 +346,7 @@ class Connection(asyncio.BufferedProtocol):
         if not (self._outbox.is_paused or self._closing):
             return False
         size = self._outbox.unsent_bytes
-        if size != self._unread_bytes:  # the client reads, if slowly
+        if size != self._unread_bytes:  # the client is still reading, although slowly
             self._unread_bytes = size
             self.active_at = self._now()
         return True
@@ -363,7 +366,7 @@ class Connection(asyncio.BufferedProtocol):
         self._outbox.close()
 
     def log_end(self, reason: str) -> None:
-        """Tells operators why a connection ends."""
+        """Logs why the connection is closed."""
         self._limits.log.info("kafka_connection_closed peer=%s reason=%s", self.peer, reason)
 
     def _drop_queue(self) -> None:
@@ -378,7 +381,7 @@ class Connection(asyncio.BufferedProtocol):
         self._note_unsent(0)
 
     def drain(self) -> bool:
-        """Begins no more requests: the broker is stopping. True once the requests that have begun are answered."""
+        """Stops starting requests, because the broker is stopping. Returns True once all running ones are answered."""
         self._draining = True
         self._drop_queue()
         self.pause_reading()
@@ -429,7 +432,7 @@ class Connection(asyncio.BufferedProtocol):
         login = self._login
         if login is not None and not login.is_permanent:
             blocked = blocked or login.blocks_reading(bool(self._running))
-        if self.complete_bytes and not self.unfinished_bytes:  # it is read from again when one of them is done
+        if self.complete_bytes and not self.unfinished_bytes:  # reading resumes when a complete request is done
             blocked = blocked or self._limits.is_short(self.user)
         if blocked or self.is_waiting:
             self.pause_reading()
@@ -443,7 +446,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def throttle(self, pause_ms: int) -> None:
-        """Reads nothing and begins no more requests for this time: the client has exceeded a quota (KIP-219)."""
+        """Stops reading and starting requests for `pause_ms`, because the client has exceeded a quota (KIP-219)."""
         if not self._throttled_until:
             self._throttle = asyncio.get_running_loop().call_later(pause_ms / 1000, self._end_throttle)
         self._throttled_until = max(self._throttled_until, self._now() + pause_ms / 1000)
@@ -451,7 +454,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _end_throttle(self) -> None:
         left = self._throttled_until - self._now()
-        if left > 0:  # it was extended
+        if left > 0:  # the throttle was extended
             self._throttle = asyncio.get_running_loop().call_later(left, self._end_throttle)
             return
         self._throttled_until = 0.0
@@ -471,7 +474,7 @@ class Connection(asyncio.BufferedProtocol):
                 login.step(frame, self)
             self._pause_if_long(began)
         except OutdatedVersionError:
-            self._closing = True  # without a line for each connection: such clients try again many times a second
+            self._closing = True  # This suppresses the log line, because such clients reconnect many times a second.
             self.close("its client is too old")
         except WireError as error:
             self.close(str(error))
@@ -490,7 +493,7 @@ class Connection(asyncio.BufferedProtocol):
     # --- responses -------------------------------------------------------------------------------------------
 
     def respond_later(self, slot: Slot, work: asyncio.Future[Any], encode: Encode) -> None:
-        """Keeps the place of a request among the responses until `work` is done."""
+        """Reserves the request's place in the order of responses until `work` is done."""
         slot.work = work
         self._requests_bytes += slot.size
         self._running.append(slot)
@@ -521,13 +524,13 @@ class Connection(asyncio.BufferedProtocol):
         self._pump()
         self._settle()
         if self._login is not None and self._login.failure is not None and not self._closing:
-            # kafka-python discards a response if it sees the end of the connection behind it.
+            # kafka-python discards a response if the connection closes right after it.
             # client case: close-delay
             delay = 0 if slot.parts is None else _CLOSE_DELAY_SECONDS
             asyncio.get_running_loop().call_later(delay, self.close, self._login.failure)
 
     def respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
-        """Sends a response after those to earlier requests. None: the request wants no response."""
+        """Sends a response after those to earlier requests. `parts` is None if the request needs no response."""
         if not self._running:
             if parts is not None:
                 self._outbox.add(correlation_id, route.tagged_response, parts)

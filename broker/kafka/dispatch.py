@@ -1,8 +1,8 @@
-"""The one place where a request meets its handler: header, route, handler call, metering.
+"""Dispatches each request: reads its header, finds its route, calls its handler, and applies quotas.
 
 A request ends in one of four ways: with a response, with a response that comes later (a `Slot`), with none (acks=0), or
-with a `WireError`, which closes the connection. When a request may begin, and in which order responses leave, is
-decided in `connection.py`; whether it is allowed before a login, in `sasl_login.py`.
+with a `WireError`, which closes the connection. `connection.py` decides when a request may begin, and in which order
+the responses are sent. `sasl_login.py` decides which requests are allowed before a login.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ HEADER_SIZE: Final = 8
 _KNOWN_HEADER_BYTES_MAX: Final = 256
 
 Encode = Callable[[Any], Parts | None]
-"""Makes a response from the result that a request has waited for. None: the request wants no response."""
+"""Encodes the result that a request has waited for as a response. Returns None if the request needs no response."""
 
 
 class Slot:
@@ -48,7 +48,7 @@ class Slot:
         self.correlation_id = correlation_id
         self.route = route
         self.work: asyncio.Future[Any] | None = None
-        self.parts: Parts | None = None  # still None when done: the request wants no response
+        self.parts: Parts | None = None  # stays None if the request needs no response
         self.done = False
 
 
@@ -56,17 +56,17 @@ class Responder(Protocol):
     """What a dispatcher needs of a connection."""
 
     def respond(self, correlation_id: int, route: Route, parts: Parts | None) -> None:
-        """Sends a response after those to earlier requests. None: the request wants no response."""
+        """Sends a response after those to earlier requests. `parts` is None if the request needs no response."""
 
     def respond_later(self, slot: Slot, work: asyncio.Future[Any], encode: Encode) -> None:
-        """Keeps the request's place, and calls `Dispatcher.finish` when `work` is done."""
+        """Reserves the request's place in the order of responses, and calls `Dispatcher.finish` when `work` is done."""
 
     def throttle(self, pause_ms: int) -> None:
-        """Reads nothing and begins no more requests for this time. Responses still go out."""
+        """Stops reading and starting requests for `pause_ms`. Responses are still sent."""
 
 
 class _Header:
-    """The decoded header of an earlier request, with its bytes except for the correlation id."""
+    """A cached request header: its decoded form, and its bytes without the correlation id."""
 
     __slots__ = ("context", "key_and_version", "position", "rest", "route")
 
@@ -124,12 +124,12 @@ class Dispatcher:
         self._client_host = f"/{address}"
         self.opened_ms = self._broker.clock.monotonic_ms()
         self._last_header: _Header | None = None
-        self._earlier_header: _Header | None = None  # the last one that was different
+        self._earlier_header: _Header | None = None  # the most recent header that differs from `_last_header`
         self._library = ClientLibrary.OTHER
         self._lost_membership = LostMembership()
         self.software = ""
         self.client = client
-        self.client_id = ""  # that of the last request, shortened
+        self.client_id = ""  # from the last request, truncated to `NAME_LENGTH_MAX`
 
     @property
     def has_seen_header(self) -> bool:
@@ -137,7 +137,7 @@ class Dispatcher:
         return self._last_header is not None
 
     def logged_in(self, user: str) -> None:
-        """Serves further requests as this user, with nothing that was remembered for the previous identity."""
+        """Serves further requests as this user, and drops the cached headers, which have the previous identity."""
         self.client = ClientIdentity(f"User:{user}", self.client.host)
         self._last_header = self._earlier_header = None
 
@@ -183,14 +183,14 @@ class Dispatcher:
         slot.done = True
         self._request_times[slot.route.api.name].observe(perf_counter() - slot.begun)
 
-    # --- requests of a login: quotas belong to users, so none applies yet ------------------------------------
+    # --- requests during a login, to which no quota applies because the user is not known yet ----------------
 
     def dispatch_login(
         self, frame: bytearray, connection: Responder, handle: Callable[[Route, bytearray], Any]
     ) -> None:
         """Dispatches a request like `dispatch`, with the login's own handler.
 
-        That returns an encoded response, or an awaitable of one.
+        `handle` returns an encoded response, or an awaitable of one.
         """
         key, version, correlation_id = HEADER.unpack_from(frame)
         route = _find_route_or_respond(find_route, key, version, correlation_id, connection)
@@ -200,7 +200,10 @@ class Dispatcher:
             self._deliver(connection, correlation_id, route, result, len(frame), begun)
 
     def dispatch_bare_token(self, frame: bytearray, connection: Responder, response: Deferred) -> None:
-        """Counts a token without a request around it (SaslHandshake version 0) as a SaslAuthenticate request."""
+        """Delivers the response to a raw SASL token, and counts the token as a SaslAuthenticate request.
+
+        After SaslHandshake version 0, clients send their tokens without a request header.
+        """
         self._deliver(connection, 0, _BARE_TOKEN, response, len(frame), perf_counter())
 
     def api_versions(self, route: Route, frame: bytearray) -> bytes:
@@ -212,7 +215,7 @@ class Dispatcher:
     # --- the steps -------------------------------------------------------------------------------------------
 
     def _known_header(self, frame: bytearray) -> _Header | None:
-        """Returns the recent header with which the frame begins, or None.
+        """Returns the cached header that the frame begins with, or None.
 
         Most clients repeat one kind of request, or alternate between two, such as a fetch and an acknowledgement.
         """
@@ -258,27 +261,27 @@ class Dispatcher:
         return context, position
 
     def _call_handler(self, route: Route, frame: bytearray, position: int, context: RequestContext) -> Any:
-        """Does the work of a request. Nothing has changed before this call, and nothing is sent until `_deliver`."""
+        """Decodes the request and calls its handler. Only this step has effects; `_deliver` sends the response."""
         if route.read is None:  # the handler has a codec of its own
             return route.handle(frame, position, context)
         request = route.read(frame, position, context.entries_max)[0]
         if route.api.key == API_VERSIONS_KEY:
             self._library = library_of(request)
             self.software = software_of(request)
-            self._earlier_header = None  # its context does not know the library
+            self._earlier_header = None  # its cached context does not have the client's library
         return route.handle(request, context)
 
     def _deliver(
         self, connection: Responder, correlation_id: int, route: Route, result: Any, size: int, begun: float
     ) -> None:
-        """Hands on the result of a handler that was called at `begun`: a response, or an awaitable of one."""
+        """Passes a handler's response, or an awaitable of one, to the connection. The handler started at `begun`."""
         if route.read is None:
             if type(result) is Deferred:
                 slot = Slot(correlation_id, route, size if result.holds_frame else 0, begun)
                 connection.respond_later(slot, result.future, result.finish)
                 return
             connection.respond(correlation_id, route, result)
-        elif type(result) is not bytes and inspect.isawaitable(result):  # the second test is slow if it fails
+        elif type(result) is not bytes and inspect.isawaitable(result):  # `isawaitable` is slow when it returns False
             slot = Slot(correlation_id, route, size, begun)
             connection.respond_later(slot, asyncio.ensure_future(result), partial(encoded_response, route))
             return
@@ -288,10 +291,10 @@ class Dispatcher:
 
 
 def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
-    """Returns the last part of a request's header, and a reader of the body behind it."""
+    """Returns the client id from a request's header, and a reader positioned at the request's body."""
     cursor = WireReader(frame, HEADER_SIZE, elements_max=ELEMENTS_FOR_ANYBODY)
     client_id = cursor.nullable_string() or ""  # null counts as empty, as in Apache Kafka
-    cursor.flexible = route.flexible  # the client id has a classic length in every version
+    cursor.flexible = route.flexible  # set only now, because the client id never uses the compact encoding
     cursor.skip_tags()
     return client_id, cursor
 
@@ -301,8 +304,7 @@ def _find_route_or_respond(
 ) -> Route | None:
     """Returns the route, or answers an unsupported version of ApiVersions itself and returns None.
 
-    ApiVersions in an unsupported version has no route, but gets a response: the supported versions, in version 0
-    (KIP-511).
+    Such a request has no route, but still gets a response in version 0 that lists the supported versions (KIP-511).
     """
     try:
         return find(key, version)

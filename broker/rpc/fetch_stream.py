@@ -1,7 +1,7 @@
-"""One consumer's fetch stream: takes its requests in order, and counts what the broker holds for it.
+"""One consumer's fetch stream. It takes the requests in order, and accounts for the resources that they use.
 
-The stream is read one request ahead, because a new request ends the wait of the one before it. Beyond that, gRPC's flow
-control holds the client back. `replication/fetch_positions.py` remembers the partitions.
+The broker reads one request ahead, because a new request makes the previous one stop waiting for records. gRPC's flow
+control holds back any further requests. `replication/fetch_positions.py` keeps track of the stream's partitions.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .client_memory import GrpcConnection
 
 
 class FetchStream:
-    """One task runs `receive`, and another one answers each request that `next_request` returns."""
+    """Serves one fetch stream. One task runs `receive`, and another responds to each request from `next_request`."""
 
     def __init__(self, positions: FetchPositions, connection: GrpcConnection, budget: Budget[GrpcConnection]) -> None:
         """Prepares to serve one stream, whose partitions count against `budget`."""
@@ -83,7 +83,7 @@ class FetchStream:
         self._counted_partitions += change
 
     def hold_response(self, size_bytes: int) -> None:
-        """Counts the records of a response until `release_response`."""
+        """Charges a response's records to the connection's memory until `release_response` is called."""
         self._release_response = self.connection.hold(size_bytes)
 
     def release_response(self) -> None:
@@ -99,9 +99,9 @@ class FetchStream:
         self.positions.set_successor(True)
 
     def close(self) -> None:
-        """Frees all that the stream holds. It can be called more than once."""
+        """Frees everything that the stream holds. It is safe to call this more than once."""
         self.end()
-        self._error = None  # its traceback leads back to this object
+        self._error = None  # the traceback refers to this object, which would form a reference cycle
         self.positions.close()
         self._count_partitions()
         self.release_response()

@@ -1,8 +1,8 @@
 """One client's produce stream: requests are appended in the order of their arrival, and answered when ready.
 
-Memory is bounded: at most `in_flight_max` requests are being served or have unsent responses, and a request that would
-take up too much memory waits in `admit`. While either limit is reached, the stream is not read, so that gRPC's flow
-control holds the client back.
+Memory is bounded. At most `in_flight_max` requests can be in progress or have unsent responses, and a request that
+would use too much memory waits in `admit`. While either limit is reached, the broker does not read the stream, so
+gRPC's flow control holds the client back.
 """
 
 from __future__ import annotations
@@ -50,8 +50,9 @@ class ProduceStream:
     ) -> None:
         """Prepares to serve one stream.
 
-        `admit` returns an awaitable that a request must wait for before it starts, or None. `join` reads the rest of an
-        incomplete request, and begins it. `count_unsent` is told how the memory of waiting responses changes.
+        :param admit: returns an awaitable that the request must wait for before it starts, or None
+        :param join: reads the remaining parts of an incomplete request, and then starts it
+        :param count_unsent: is called with each change, in bytes, of the memory for unsent responses
         """
         self._check = check
         self._admit = admit
@@ -59,7 +60,7 @@ class ProduceStream:
         self._start = start
         self._response = response
         self._count_unsent = count_unsent
-        self._unsent: list[int] = []  # the estimated sizes of the responses that are not small
+        self._unsent: list[int] = []  # the estimated sizes of unsent responses; small ones are not counted
         self._slots = asyncio.Semaphore(in_flight_max)
         self._outbox: asyncio.Queue[broker_pb2.ProduceResponse | None] = asyncio.Queue()
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
@@ -68,12 +69,14 @@ class ProduceStream:
         self.login_has_ended = False
 
     async def read(self, requests: AsyncIterator[broker_pb2.ProduceRequest]) -> None:
-        """Starts each request as it arrives. Returns when the client has sent its last one or an invalid one, or when
-        its login has ended."""
+        """Starts each request as it arrives.
+
+        Returns after the client's last request, after an invalid request, or when the client's login ends.
+        """
         try:
             async with read(requests) as arriving:
                 async for request in arriving:
-                    if request.announced_bytes:  # it is meant for `MemoryGuard`
+                    if request.announced_bytes:  # not a real request, only a notice for `MemoryGuard`
                         continue
                     self.error = self._check(request)
                     if self.error:
@@ -86,7 +89,7 @@ class ProduceStream:
                         await self._join(request, arriving, self._begin)
                     else:
                         self._begin(request)
-                    del request, admission  # an idle stream must not keep them
+                    del request, admission  # an idle stream must not keep the last request in memory
         except (
             InvalidRequestError,
             MessageSizeTooLargeError,
@@ -140,13 +143,13 @@ class ProduceStream:
     def end(self) -> None:
         """Ends the stream once the requests read so far are answered, because the broker is stopping.
 
-        The client sends the later ones to another leader (rule 16).
+        The client sends its remaining requests to the next leader (rule 16).
         """
         self._read_all = True
         self._end_if_idle()
 
     def close(self) -> None:
-        """Cancels all waits, because the client has disconnected. Its appended records stay."""
+        """Cancels all pending requests, because the client has disconnected. Appended records stay in the log."""
         for future in list(self._pending):
             future.cancel()
         while self._unsent:
@@ -156,7 +159,7 @@ class ProduceStream:
 def _names_of(request: broker_pb2.ProduceRequest) -> broker_pb2.ProduceRequest:
     """Returns the parts of a request that its response needs.
 
-    The request itself would keep its records in memory, even if they were cleared.
+    Keeping the request itself would keep its records in memory, even after that field is cleared.
     """
     names = broker_pb2.ProduceRequest(request_id=request.request_id)
     for partition in request.partitions:

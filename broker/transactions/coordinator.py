@@ -1,7 +1,7 @@
 """The transaction coordinator of one broker (KIP-98): one method for each request of a client, a broker or a tool.
 
-Each method finds the partition of the transactional id, and there its `Transaction`, which decides. `coordination/`
-does the rest: it loads the state, writes it, and moves it to the next leader.
+Each method finds the shard that holds the transactional id, and passes the request to the id's `Transaction`, which
+decides on it. The code in `coordination/` loads the state, writes it to the log, and handles changes of leader.
 """
 
 from __future__ import annotations
@@ -52,17 +52,17 @@ logger = logging.getLogger(__name__)
 
 _APPEND_TIMEOUT_MS: Final = 5_000
 _FEW_EPOCHS: Final = 3
-"""With no more epochs than this left, a request may need a new producer id."""
+"""If a producer id has this many epochs left or fewer, a request may need a new producer id."""
 _ERRORS_FOR_LEADERS: Final = {
     ErrorCode.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
-    # The leader has the partition, so these are metadata that have not arrived here yet.
+    # The leader that asks knows the partition, so this broker's metadata are behind. The producer should retry.
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.NOT_ENOUGH_REPLICAS,
     ErrorCode.OPERATION_NOT_ATTEMPTED: ErrorCode.NOT_ENOUGH_REPLICAS,
 }
 
 
 def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
-    """Returns how the topic is created, if it is missing."""
+    """Returns the settings with which `__transaction_state` is created if it is missing."""
     configs = {
         "cleanup.policy": "compact",
         "compression.type": "producer",
@@ -80,7 +80,7 @@ def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
 
 
 class TransactionCoordinator(Coordinator["TransactionShard"]):
-    """Serves all requests about transactional ids. Call `start` before the first metadata."""
+    """Serves all requests about transactional ids. Call `start` before passing it any metadata."""
 
     def __init__(
         self,
@@ -96,7 +96,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         epoch_max: int = PRODUCER_EPOCH_MAX,
         timeout_factor: float = 1.0,
     ) -> None:
-        """Creates the coordinator. `epoch_max` is the highest epoch of a producer id; tests choose a low one."""
+        """Creates the coordinator.
+
+        :param epoch_max: the highest producer epoch, which is reserved for markers. Tests choose a low one.
+        """
         super().__init__(
             broker_id=broker_id,
             topic=transactions_topic_config(config),
@@ -132,13 +135,16 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         self.budgets: Final = (self._context.ids, self._context.memory)
 
     def _is_crowded(self, transactional_id: str) -> bool:
-        """Returns True if the id expires early. One user's many ids must not shorten the life of another's few."""
+        """Returns True if the id expires early, because ids are scarce and its user holds many of them.
+
+        A user who creates many ids must not make the ids of other users expire early.
+        """
         shard = self._shard(transactional_id)
         entry = None if isinstance(shard, ErrorCode) else shard.entries.get(transactional_id)
         return entry is not None and self._context.ids.is_crowded_by(entry.account)
 
     async def start(self) -> None:
-        """Begins to keep producer ids in stock."""
+        """Starts the task that fetches new producer ids in advance."""
         self._run_in_background(self._supply.run(), "producer-id-supply")
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
@@ -151,7 +157,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     # --- producers ---
 
     async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
-        """Fences whoever used the transactional id before, and ends its transaction."""
+        """Fences the previous producer of the transactional id, and ends that producer's transaction."""
         if (request.producer_id is None) != (request.producer_epoch is None):
             return ProducerResult(ErrorCode.INVALID_REQUEST)
         if not 0 < request.timeout_ms <= self._config.max_timeout_ms:
@@ -173,7 +179,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         return result
 
     async def end(self, request: EndTransactionRequest) -> ProducerResult:
-        """Commits or aborts. The answer says what the producer must use for its next transaction."""
+        """Commits or aborts a transaction. The result has the producer id and epoch for the next one."""
         if request.commits:
             await self.hold.wait()
         self.hold.passed += request.commits
@@ -194,9 +200,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         ]
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
-        """Returns when the stream has become useless: the coordinator has moved, or another producer uses the id.
+        """Tracks a producer's session stream until the coordinator moves. Returns at once if the producer is fenced.
 
-        Cancel it when the stream breaks. Then the open transaction is aborted, unless the producer comes back soon.
+        Cancel this call when the stream breaks. The open transaction is then aborted, unless the producer reconnects
+        within the grace period.
         """
         shard = self._shard_of(session.transactional_id)
         if isinstance(shard, ErrorCode):
@@ -216,11 +223,11 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             raise
 
     def record_heartbeat(self, session: ProducerSession) -> None:
-        """Notes that a heartbeat has come on the stream."""
+        """Records that a heartbeat has arrived on the session's stream."""
         session.last_heartbeat_ms = self._clock.monotonic_ms()
 
     async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Response:
-        """Passes a request on like `_ask`, with a new producer id at hand if the request may need one."""
+        """Calls `_ask`, after reserving a new producer id if the request may need one."""
         shard = self._shard_of(request.transactional_id)
         if isinstance(shard, ErrorCode):
             return refused(request, shard)
@@ -236,7 +243,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 async with self._supply.reserved():
                     return await self._ask(request, may_be_new=may_be_new)
             except KafkaError as error:
-                # Kafka's clients ask again after this error, and may give up after others.
+                # Kafka's clients retry after this error, but may give up after other retriable ones.
                 retry = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
                 return refused(request, retry if error.retriable else error.error_code)
         return await self._ask(request, may_be_new=may_be_new)
@@ -246,10 +253,12 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     ) -> Response:
         """Passes a request to its transaction.
 
-        An answer that rests on no new record is true at the moment of the request. A deposed coordinator, which has not
-        heard of its successor, would otherwise fence a living producer, or take its commit for a repeated one.
+        If the request wrote no record, this broker confirms that it is still the coordinator before it responds.
+        Otherwise a coordinator that has been replaced without knowing it could fence a live producer, or mistake a new
+        commit for a repeated one.
 
-        `last_marker` is what a partition's leader tells: see `VerificationRequest.coordinator_epoch`.
+        :param last_marker: the coordinator epoch of the producer's last marker, as reported by a partition's leader. It
+            can make the confirmation unnecessary; see `VerificationRequest.coordinator_epoch`.
         """
         transactional_id = request.transactional_id
         shard = self._shard_of(transactional_id)
@@ -280,10 +289,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     async def add_partitions(
         self, request: AddPartitionsRequest, last_marker: LeaderEpoch | None = None
     ) -> Sequence[ErrorCode]:
-        """Adds all partitions, or none of them: then each has an error.
+        """Adds partitions to a transaction, all or none, and returns an error code for each.
 
-        With `verify_only`, says which of them belong to the transaction; INVALID_TXN_STATE for those that do not.
-        INVALID_REQUEST: there are too many partitions, and other requests would have to wait.
+        With `verify_only`, it only checks that they belong to the transaction, and returns INVALID_TXN_STATE for those
+        that do not. A request with too many partitions gets INVALID_REQUEST, because it would delay other requests.
         """
         if len(request.partitions) > PARTITIONS_PER_REQUEST_MAX:
             return [ErrorCode.INVALID_REQUEST] * len(request.partitions)
@@ -299,7 +308,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         return errors
 
     def _with_topic_id(self, partition: TransactionPartition) -> TransactionPartition | None:
-        """Returns None if there is no such partition, or if its topic is not the one that the sender means."""
+        """Returns the partition with its topic id, or None if it does not exist or the sender named another id."""
         topic = self._image.topics.get(partition.topic)
         if topic is None or not 0 <= partition.partition < len(topic.partitions):
             return None
@@ -329,10 +338,10 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         return error
 
     async def verify_partitions(self, question: VerificationRequest) -> Sequence[ErrorCode]:
-        """Answers the leader of partitions, as `TransactionVerifier` says.
+        """Tells a leader whether its partitions belong to a transaction; see `TransactionVerifier.check`.
 
-        Besides, NOT_COORDINATOR, COORDINATOR_NOT_AVAILABLE and COORDINATOR_LOAD_IN_PROGRESS: ask again, perhaps another
-        broker.
+        It can also return NOT_COORDINATOR, COORDINATOR_NOT_AVAILABLE or COORDINATOR_LOAD_IN_PROGRESS. The caller should
+        then retry, possibly at another broker.
         """
         topic_ids = question.topic_ids or [None] * len(question.partitions)
         request = AddPartitionsRequest(
@@ -352,7 +361,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     # --- for operators ---
 
     async def describe(self, transactional_ids: Sequence[str]) -> Sequence[TransactionDescription]:
-        """Returns one description for each id, with an error if there is none."""
+        """Returns one description for each id. If an id cannot be described, its description has an error."""
         time_slice = TimeSlice()
         described = list[TransactionDescription]()
         for transactional_id in transactional_ids:
@@ -374,7 +383,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     async def list(self, wanted: TransactionFilter) -> TransactionList:
         """Returns all transactional ids that this broker coordinates and that pass the filter.
 
-        COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded.
+        The error is COORDINATOR_LOAD_IN_PROGRESS while any shard is still loading.
         """
         if self._down:
             return TransactionList(ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -395,7 +404,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             error = await shard.committed_through(end_offset)
             if error is ErrorCode.NONE:
                 descriptions += of_shard
-            elif error is not ErrorCode.NOT_COORDINATOR:  # another broker lists what has moved
+            elif error is not ErrorCode.NOT_COORDINATOR:  # the shard's new coordinator lists its ids
                 return TransactionList(error_of_append(error))
         if wanted.matching is not None:
             names = wanted.matching(description.transactional_id for description in descriptions)

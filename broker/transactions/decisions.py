@@ -1,17 +1,17 @@
 """Kafka's rules for transactions: how each request changes a transactional id, and which response it gets. Pure.
 
-Each function takes the metadata as they are in the log, and returns a `Decision`: the metadata as they are from now on,
-and the answer. Without an answer, the request must wait until the transaction before it is completed; then it is
-decided again. Kafka answers CONCURRENT_TRANSACTIONS instead, and the client sleeps before it asks again.
+`decide` takes a request and the metadata in the log, and returns a `Decision`: the new metadata and the response. If
+there is no response, the request waits until the previous transaction has completed, and is then decided again. In that
+case Kafka responds with CONCURRENT_TRANSACTIONS instead, and the client sleeps before it retries.
 
-A producer is known by its id and epoch. There are two protocols:
+A producer is identified by its id and epoch. There are two versions of the transaction protocol:
 
-    1    the epoch grows with each InitProducerId only. All transactions of one run of a program have the same one
-    2    it also grows with each end of a transaction (KIP-890), so a request can be told from one that was late
+    1    only InitProducerId raises the epoch, so all transactions of one run of a program have the same epoch
+    2    the end of each transaction raises it too (KIP-890), so a delayed request is recognized by its old epoch
 
-A transaction that the coordinator ends, because of its time-out or because another producer has taken over, always
-raises the epoch. After a time-out, as in Kafka, the producer is fenced, except that with protocol 2 it may still abort,
-and then go on.
+The coordinator always raises the epoch when it aborts a transaction itself, after a timeout or because another producer
+has taken over. After a timeout the producer is fenced, as in Kafka. With protocol 2, however, it may still abort the
+transaction and then continue.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ from .requests import (
 
 Request = InitProducerIdRequest | AddPartitionsRequest | EndTransactionRequest
 Response = ProducerResult | tuple[ErrorCode, ...]
-"""For AddPartitionsRequest, an error for each partition."""
+"""The response to an `AddPartitionsRequest` has one error code for each partition."""
 
 EPOCH_BUMPS: Final = 2
-"""The protocol in which each end of a transaction raises the epoch."""
+"""The version of the transaction protocol in which the end of each transaction raises the epoch."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -45,28 +45,30 @@ class TransactionContext:
 
     wall_ms: Callable[[], int]
     is_clock_confirmed: Callable[[], bool] = lambda: True
-    """False while nothing may be deleted by `wall_ms` (rule 42)."""
+    """Returns False while `wall_ms` is not trusted enough to delete anything by it (rule 42)."""
     take_producer_id: Callable[[], ProducerId | None]
-    """A producer id that nobody has had; None if there is none at the moment."""
+    """Returns a producer id that has never been used, or None if none is available at the moment."""
     epoch_max: int = PRODUCER_EPOCH_MAX
-    """Only markers have it."""
+    """The highest producer epoch. No producer gets it; it is reserved for markers."""
     expiration_ms: int
     """An id that nobody uses for this long is forgotten."""
     is_crowded: Callable[[str], bool] = lambda transactional_id: False
-    """True while more than half of the allowed ids exist. Unused ones then expire after `CROWDED_EXPIRATION_MS`."""
+    """Returns True if an id expires after only `CROWDED_EXPIRATION_MS` without use. That is the case while more than
+    half of the allowed ids exist, and the id's user holds many of them.
+    """
     disconnect_grace_ms: int = 5_000
     """How long a producer may be disconnected before its open transaction is aborted."""
 
 
 class Decision(NamedTuple):
-    """The metadata from now on (None: the id is not known), and the answer (None: the request waits)."""
+    """The new metadata (None if the id is unknown), and the response (None if the request must wait)."""
 
     metadata: TransactionMetadata | None
     response: Response | None
 
 
 def refused(request: Request, error: ErrorCode) -> Response:
-    """Returns the answer that says nothing but this error."""
+    """Returns a response to the request that contains only this error code."""
     if isinstance(request, AddPartitionsRequest):
         return (error,) * len(request.partitions)
     return ProducerResult(error)
@@ -105,7 +107,7 @@ def _init_producer_id(
     if metadata.state.is_prepare:
         return Decision(metadata, None)
     if metadata.state is TransactionState.ONGOING:
-        # The producer that had the id is fenced, unless it is the one that asks: then it finds its epoch raised.
+        # The previous producer is fenced, unless it sent this request itself. In that case it gets a higher epoch.
         return Decision(abort(metadata, context, former=had), None)
     is_repeated = had is not None and had == metadata.former  # the first answer was lost
     producer = metadata.current if is_repeated else _raised(metadata, context)
@@ -134,7 +136,7 @@ def _result_for(metadata: TransactionMetadata) -> ProducerResult:
     return ProducerResult(ErrorCode.NONE, *metadata.current)
 
 
-# --- AddPartitionsToTxn, and the question of a partition's leader -----------------------------------------------
+# --- AddPartitionsToTxn, and verification for a partition's leader ----------------------------------------------
 
 
 def _add_partitions(
@@ -148,8 +150,8 @@ def _add_partitions(
     result = refused(request, ErrorCode.NONE)
     belong = all(_has(metadata, partition) for partition in request.partitions)
     if request.verify_only and not belong:
-        # Clients name topics without their ids. If a topic was deleted and created again just before, the coordinator
-        # may have taken the old one for the new one, which the leader asks about.
+        # Clients name topics without their ids. If a topic had just been deleted and recreated, the coordinator may
+        # have stored the old id, while the leader asks about the new one. So compare by name, and add the new id.
         named = {partition[:2] for partition in metadata.partitions}
         result = tuple(
             ErrorCode.NONE if partition[:2] in named else ErrorCode.INVALID_TXN_STATE
@@ -175,12 +177,12 @@ def _add_partitions(
 
 
 def _has(metadata: TransactionMetadata, partition: TransactionPartition) -> bool:
-    """Returns True if the partition belongs to the transaction. Topics in records of Apache Kafka have no id."""
+    """Returns True if the partition is in the transaction. Records written by Apache Kafka have no topic ids."""
     return partition in metadata.partitions or partition._replace(topic_id=None) in metadata.partitions
 
 
 def _mismatch(sender: ProducerIdAndEpoch, metadata: TransactionMetadata) -> ErrorCode:
-    """Returns why the coordinator does not serve this producer (any more)."""
+    """Returns the error for a producer whose id or epoch is not the current one."""
     known = {metadata.producer_id, metadata.current.producer_id}
     if metadata.former is not None:
         known.add(metadata.former.producer_id)
@@ -194,8 +196,8 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
     sender = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
     state = metadata.state
     bumps = request.client_version >= EPOCH_BUMPS
-    # With protocol 2, an epoch has one transaction, so the request can mean no other. Flink's sink repeats it with
-    # protocol 1: after a crash, it commits again what it had prepared.
+    # With protocol 2, each epoch has only one transaction, so a request with the former epoch must be a repeat. Flink's
+    # sink also repeats a commit with protocol 1: after a crash, it commits the transactions that it had prepared.
     # client case: repeated-commit
     may_repeat = bumps or (request.commits and state.is_commit)
     if may_repeat and sender == metadata.former and state is not TransactionState.EMPTY:
@@ -203,7 +205,8 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
     if sender != metadata.current:
         return Decision(metadata, ProducerResult(_mismatch(sender, metadata)))
     if state is TransactionState.ONGOING or (bumps and not request.commits and not state.is_prepare):
-        # Also without partitions: whatever the client has sent may still be under way, and must find its epoch raised.
+        # An abort raises the epoch even if the transaction has no partitions, because the client's earlier requests may
+        # still be in flight and must be refused.
         ended = _ended(metadata, context, commits=request.commits, bumps=bumps, former=sender if bumps else None)
         if ended is None:
             return Decision(metadata, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
@@ -212,12 +215,12 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
         return Decision(metadata, None)
     if bumps or state is TransactionState.EMPTY or state.is_commit != request.commits:
         return Decision(metadata, ProducerResult(ErrorCode.INVALID_TXN_STATE))
-    # With protocol 1, a repeated request cannot be told from one that ends a transaction without partitions.
+    # With protocol 1, a repeated request looks the same as one that ends a transaction without partitions.
     return Decision(metadata, None if state.is_prepare else _result_for(metadata))
 
 
 def _end_again(request: EndTransactionRequest, metadata: TransactionMetadata, context: TransactionContext) -> Decision:
-    """Answers a client that has not heard that an earlier request or the time-out has ended its transaction."""
+    """Responds to a client that does not know that an earlier request or the timeout has ended its transaction."""
     if request.commits != metadata.state.is_commit:
         error = ErrorCode.TRANSACTION_ABORTABLE if metadata.timed_out else ErrorCode.INVALID_TXN_STATE
         return Decision(metadata, ProducerResult(error))
@@ -234,7 +237,7 @@ def abort(
 ) -> TransactionMetadata:
     """Returns the state in which the coordinator itself aborts an open transaction.
 
-    With `former`, that producer may go on afterwards; without it, it is fenced.
+    :param former: the producer that may continue afterwards. With None, the current producer is fenced.
     """
     ended = _ended(metadata, context, commits=False, bumps=True, former=former, needs_next_id=False)
     assert ended is not None
@@ -250,14 +253,16 @@ def _ended(
     former: ProducerIdAndEpoch | None,
     needs_next_id: bool = True,
 ) -> TransactionMetadata | None:
-    """Returns the Prepare state that follows.
+    """Returns the PrepareCommit or PrepareAbort state that ends the transaction.
 
-    None if the epochs are used up and there is no new producer id, unless that can wait until the completion.
+    Returns None if a new producer id is needed and none is available. With `needs_next_id=False` it returns the state
+    anyway, and `complete` gets the id later.
     """
     epoch = metadata.producer_epoch
     next_producer_id = None
     if bumps:
-        # An abort with the highest epoch also ends what the lost epochs have left open. A commit must not do that.
+        # If the state log has lost records, later epochs may have left transactions open. An abort with the highest
+        # epoch ends those too. A commit must not use that epoch, because it would commit them.
         skips = metadata.may_lack_epochs and not commits
         epoch = ProducerEpoch(context.epoch_max if skips else min(epoch + 1, context.epoch_max))
         if epoch == context.epoch_max or metadata.may_lack_epochs:
@@ -280,9 +285,9 @@ def _ended(
 
 
 def complete(metadata: TransactionMetadata, context: TransactionContext) -> TransactionMetadata | None:
-    """Completes a transaction of which every partition has its marker.
+    """Returns the Complete state of a transaction whose partitions all have their markers.
 
-    None if the epochs are used up and there is no new producer id yet.
+    Returns None if the epochs are used up and no new producer id is available yet.
     """
     producer = metadata.current
     if producer.producer_epoch >= context.epoch_max:
@@ -294,7 +299,7 @@ def complete(metadata: TransactionMetadata, context: TransactionContext) -> Tran
 
 
 def completed(metadata: TransactionMetadata, producer: ProducerIdAndEpoch, now_ms: int) -> TransactionMetadata:
-    """Returns the Complete state that follows; `producer` is what the client must come with from now on."""
+    """Returns the Complete state. `producer` is the id and epoch that the client must use from now on."""
     commits = metadata.state is TransactionState.PREPARE_COMMIT
     return replace(
         metadata,

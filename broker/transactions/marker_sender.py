@@ -1,24 +1,25 @@
 """Sends markers to the leaders of partitions, until each partition has its marker or is known to be deleted.
 
-Markers that are due at the same moment travel in one request to each leader broker. A marker is open until its
-partition is settled:
+Markers that are due at the same time are sent in one request to each leader. A marker is "open" until it is "settled",
+which means that it need not be sent again:
 
     what happens                                             what follows
-    the leader has it on all replicas in sync                settled
+    all in-sync replicas have the marker                     settled
     the metadata no longer have the partition's topic id     settled
-    INVALID_PRODUCER_EPOCH: a later epoch has been there     settled, because that one began after this marker
+    INVALID_PRODUCER_EPOCH: the log has a later epoch        settled, because that epoch began after this marker
     TRANSACTION_COORDINATOR_FENCED                           the whole delivery ends: a newer coordinator sends it
-    any other error, or none at all                          sent again after a pause, which grows up to half a second
+    any other error, or no response                          sent again after a pause, which grows up to half a second
     the partition has no leader                              waits for the metadata
-    the partition gets another leader                        sent there at once
+    the partition gets another leader                        sent to the new leader at once
 
-An answer may be lost, so a leader can get a marker twice; the log knows it then. Transactions that ended must not stay
-undecided for their readers, so nothing here gives up (KAFKA-9777, KAFKA-16352).
+A response may be lost, so a leader can get a marker twice. Its log recognizes the duplicate. The sender never gives up,
+because consumers would wait forever for the outcome of the transaction (KAFKA-9777, KAFKA-16352).
 
-A request may also be held back until the producer is in its next transaction. With protocol 2 that has another epoch.
-With protocol 1 it has the same one, and the leader compares the number of the decision, which is known only to the
-leader that wrote the marker (`producer_state.py`). So such a request names the leadership that it is meant for, and
-the partition is settled by the last leader that was asked.
+A request may also be delayed until the producer is in its next transaction, which the marker must not end. With
+protocol 2, that transaction has a different epoch. With protocol 1 the epoch is the same, so the leader compares
+`TransactionMarker.decision`, which only the leader that wrote the marker knows (`producer_state.py`). A request of
+protocol 1 therefore names the leader epoch that it is meant for, and only a response from the last leader that was
+asked settles the marker.
 """
 
 from __future__ import annotations
@@ -43,15 +44,15 @@ logger = logging.getLogger(__name__)
 
 PARTITIONS_PER_REQUEST: Final = 1_000
 RESPONSE_TIMEOUT_MS: Final = 5_000
-"""Longer than a leader waits for its replicas. Both times grow."""
+"""This is longer than a leader waits for its replicas. Both timeouts grow when they keep expiring."""
 PAUSE_MS: Final = 20
 PAUSE_MS_MAX: Final = 500
 _WARN_AFTER_ATTEMPTS: Final = 10
-"""A partition that holds up its transaction for some seconds is logged."""
+"""A warning is logged after this many attempts, when a partition has delayed its transaction for a few seconds."""
 
 
 class _Open:
-    """A marker for one partition that is not settled."""
+    """A marker that still has to be written to one partition."""
 
     __slots__ = ("attempts", "delivery", "partition", "sent_to")
 
@@ -59,11 +60,11 @@ class _Open:
         self.delivery = delivery
         self.partition = partition
         self.attempts = 0
-        self.sent_to: tuple[BrokerId, LeaderEpoch] | None = None  # the last leader; None: there is none
+        self.sent_to: tuple[BrokerId, LeaderEpoch] | None = None  # the leader at the last attempt, if there was one
 
 
 class _Attempt(NamedTuple):
-    """One of the times that a marker was sent. Only the latest is repeated."""
+    """One attempt to send a marker. Only a marker's latest attempt is retried."""
 
     marker: _Open
     number: int
@@ -110,7 +111,7 @@ class _Delivery:
 
 
 class LeaderMarkerSender:
-    """Implements `MarkerSender`. Lives on one event loop; `close` ends every delivery silently."""
+    """Implements `MarkerSender` on one event loop. `close` cancels all deliveries without calling their callbacks."""
 
     def __init__(self, broker_id: BrokerId, writer: MarkerWriter, peers: Peers) -> None:
         """Creates the sender. `writer` serves the partitions that this broker leads itself."""
@@ -121,7 +122,8 @@ class LeaderMarkerSender:
         self._image = MetadataImage.empty()
         self._deliveries: dict[_Delivery, None] = {}
         self._queues: dict[tuple[BrokerId, bool], list[_Attempt]] = {}  # to be sent in this turn of the event loop
-        # Their markers travel apart from the others, which would have to wait for them.
+        # The partitions whose last marker failed. Their markers are sent in separate requests, so that they do not
+        # delay the others.
         self._slow: set[TransactionPartition] = set()
         self._requests: set[asyncio.Task[None]] = set()
 
@@ -143,7 +145,7 @@ class LeaderMarkerSender:
         return delivery
 
     def tell_added(self, added: AddedPartition, partitions: Sequence[TransactionPartition]) -> None:
-        """Tells the leaders of partitions that these were added to a transaction; see `MarkerSender`."""
+        """Tells the leaders that their partitions were added to a transaction; see `MarkerSender`."""
         by_leader: dict[BrokerId, list[TransactionPartition]] = {}
         for partition in partitions:
             leader = self._leader_of(partition)
@@ -159,9 +161,10 @@ class LeaderMarkerSender:
         self._deliveries.pop(delivery, None)
 
     def metadata_changed(self, image: MetadataImage) -> None:
-        """Follows changed leaders and deleted topics.
+        """Sends open markers to new leaders, and settles those of deleted topics.
 
-        Call this before the coordinator acts on the same image, as it may know topics that are new in it.
+        Call this before the coordinator acts on the same image. Otherwise a marker for a new topic would look like one
+        for a deleted topic.
         """
         before, self._image = self._image, image
         if before.topics is image.topics:
@@ -173,7 +176,7 @@ class LeaderMarkerSender:
                     self._place(pending)
 
     def close(self) -> None:
-        """Sends nothing any more."""
+        """Cancels all deliveries and requests."""
         for delivery in tuple(self._deliveries):
             delivery.cancel()
         for request in self._requests:
@@ -194,14 +197,14 @@ class LeaderMarkerSender:
         return None if known.leader is None else (known.leader, known.leader_epoch)
 
     def _place(self, marker: _Open) -> None:
-        """Sends the marker to the leader, if there is one, together with all that is due in this turn of the loop."""
+        """Queues the marker for its leader, if there is one. The queues are sent in the event loop's next turn."""
         if self._is_deleted(marker.partition):
             _settle(marker)
             return
         marker.attempts += 1
         marker.sent_to = self._leader_of(marker.partition)
         if marker.sent_to is None:
-            # Its transactional id cannot be used until then, and only an operator can bring the partition back.
+            # The transactional id is blocked until the partition has a leader again, which may need an operator.
             _log_wait(marker, ErrorCode.LEADER_NOT_AVAILABLE)
             return
         if not self._queues:
@@ -242,7 +245,7 @@ class LeaderMarkerSender:
         except NetworkError as error:
             logger.info("markers_unanswered leader=%d partitions=%d error=%s", leader, len(attempts), error)
             errors = [ErrorCode.NETWORK_EXCEPTION] * len(attempts)
-        except Exception:  # outermost: a marker that is forgotten would hold up its readers forever
+        except Exception:  # outermost: a forgotten marker would block consumers forever
             logger.exception("markers_failed leader=%d partitions=%d", leader, len(attempts))
             errors = [ErrorCode.UNKNOWN_SERVER_ERROR] * len(attempts)
         sent = [attempt for its_attempts in by_delivery.values() for attempt in its_attempts]
@@ -253,13 +256,13 @@ class LeaderMarkerSender:
             asyncio.get_running_loop().call_later(pause_ms / 1000, self._send_again, again)
 
     def _is_open_after(self, attempt: _Attempt, error: ErrorCode) -> bool:
-        """Acts on the answer. Returns True if the marker must be sent again."""
+        """Handles the response to an attempt. Returns True if the marker must be sent again."""
         marker = attempt.marker
         delivery = marker.delivery
         partition = marker.partition
         if error in (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH):
             if delivery.names_leaderships and attempt.leader != marker.sent_to:
-                return False  # the request to the next leader is still on its way, or comes with the metadata
+                return False  # the leader has changed, and only the new one can settle the marker
             if error is not ErrorCode.NONE:
                 logger.warning("marker_outdated transactional_id=%r partition=%s-%d", *_names(marker))
             self._slow.discard(partition)

@@ -4,10 +4,10 @@ All markers of one request are appended at once, so that replicas copy them toge
 once. Markers for `__consumer_offsets` go to the group coordinator, because the end of the transaction decides which
 offsets become visible.
 
-A log refuses the markers of older coordinators. So a marker with too high a coordinator epoch would shut out the real
-coordinator forever, and is not written. A coordinator has the leader epoch of its partition of `__transaction_state`.
-Kafka's tools for operators send the epoch that the log has, or 0 (KIP-664). If a coordinator is so new that this broker
-has not heard of it yet, it sends the marker again.
+A coordinator's epoch is the leader epoch of its partition of `__transaction_state`, and a log refuses markers from
+older coordinators. A marker with too high an epoch would therefore lock out the real coordinator forever, so it is not
+written. If the epoch is valid but this broker's metadata do not have it yet, the coordinator sends the marker again.
+Kafka's tools for operators send either the epoch that the log already has, or 0 (KIP-664).
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ from .requests import TransactionPartition
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
 REPLICATION_TIMEOUT_MS: Final = 1_000
-"""After this long without all replicas in sync, the answer is REQUEST_TIMED_OUT, and the marker is sent again. It
-grows, because each attempt also waits for the records that have been appended since the one before."""
+"""How long a marker waits for the in-sync replicas. The result is then REQUEST_TIMED_OUT, and the marker is sent again.
+The timeout grows, because each attempt also waits for the records that were appended since the previous attempt.
+"""
 
 EndGroupTransaction = Callable[[int, TransactionMarker, int, LeaderEpoch | None], Awaitable[ErrorCode]]
 """Takes a partition of `__consumer_offsets`, the marker, the transaction version, and the leader epoch (None: any)."""
@@ -42,7 +43,7 @@ class EndedTransaction(NamedTuple):
     marker: TransactionMarker
     transaction_version: int  # 2: the marker's epoch is above that of the records (KIP-1228)
     partitions: Sequence[TransactionPartition]
-    # The leader epoch that each partition must have, where None allows any. If it is empty, none is checked.
+    # The leader epoch that each partition must have; None allows any. If the sequence is empty, no epoch is checked.
     leader_epochs: Sequence[LeaderEpoch | None] = ()
 
     def targets(self) -> Iterator[tuple[TransactionPartition, LeaderEpoch | None]]:
@@ -51,7 +52,7 @@ class EndedTransaction(NamedTuple):
 
 
 class MarkerWriter:
-    """Lives on the broker's event loop."""
+    """Writes transaction markers to this broker's partitions. Use it only on the broker's event loop."""
 
     def __init__(
         self,
@@ -67,10 +68,10 @@ class MarkerWriter:
     async def write(self, transactions: Sequence[EndedTransaction]) -> list[ErrorCode]:
         """Writes the markers, and returns one error for each partition of each transaction, in this order.
 
-        NONE: all replicas in sync have the marker.
+        NONE means that all in-sync replicas have the marker. Repeating a marker is harmless.
 
-        A marker that is there already is written again without harm. UNKNOWN_LEADER_EPOCH: this broker has not heard of
-        the coordinator epoch. INVALID_REQUEST: the marker names no producer.
+        UNKNOWN_LEADER_EPOCH means that this broker does not know the coordinator epoch yet. INVALID_REQUEST means that
+        the marker has no producer id.
         """
         time_slice = TimeSlice()
         epoch_max = _coordinator_epoch_max(self._image())
@@ -91,7 +92,8 @@ class MarkerWriter:
     def _refusal(self, marker: TransactionMarker, partition: TransactionPartition, epoch_max: LeaderEpoch) -> ErrorCode:
         """Returns why the marker must not be written; NONE if it may be.
 
-        A copied log has the epochs of another cluster.
+        A coordinator epoch above `epoch_max` is accepted if the log already has it, because a log that was copied from
+        another cluster keeps that cluster's epochs.
         """
         if marker.producer_id < 0:
             return ErrorCode.INVALID_REQUEST
@@ -125,8 +127,8 @@ async def _refused(error: ErrorCode) -> ErrorCode:
 def _coordinator_epoch_max(image: MetadataImage) -> LeaderEpoch:
     """Returns the highest epoch that a coordinator may have.
 
-    If the topic was deleted, its epochs were below those of new ones, and operators can still end what it has left
-    open.
+    If `__transaction_state` was deleted, all its epochs were below the first epoch of new topics. Using that as the
+    limit lets operators end the transactions that were left open.
     """
     topic = image.topics.get(TRANSACTIONS_TOPIC)
     return image.first_leader_epoch if topic is None else max(partition.leader_epoch for partition in topic.partitions)

@@ -1,19 +1,18 @@
-"""The state machine of one transactional id. `decisions.py` has the rules; this carries a transaction through. Pure.
+"""The state machine of one transactional id. It applies the rules of `decisions.py` step by step. Pure.
 
-An end of a transaction takes three steps, each of which may fail and is repeated until it succeeds:
+Ending a transaction takes three steps. Each of them may fail, and is retried until it succeeds:
 
     the Prepare record is in the log    the state of this machine changes; no client is told yet
-    every replica in sync has it        the client is answered, and the markers go to all partitions
+    every in-sync replica has it        the client is answered, and the markers go to all partitions
     every partition has its marker      the Complete record is written, with the next request or a little later
 
-Nobody waits for the Complete record but the producer's next transaction, so both go into one batch. Until then a new
-coordinator would send the markers again, which changes nothing.
+A marker is therefore never sent for a decision that a failover could undo. A new coordinator that finds the Prepare
+record sends the markers again, which is harmless.
 
-So no marker is ever sent for a decision that a failover could take back, and a new coordinator, which finds the Prepare
-record, sends the markers again.
+Only the producer's next transaction waits for the Complete record, so their records are written in one batch.
 
-An answer goes out when every replica in sync has the record that it rests on. If an append was of unknown outcome, the
-current state is written again: once that is replicated, so is everything before it.
+A response is sent once every in-sync replica has the record that it depends on. If the outcome of an append is unknown,
+the current state is written again. When that record is replicated, so are all earlier ones.
 """
 
 from __future__ import annotations
@@ -46,18 +45,20 @@ from .requests import (
 logger = logging.getLogger(__name__)
 
 HOLD_MS: Final = 300
-"""How long a request may wait for the transaction before it. Then the client is told to ask again."""
+"""How long a request may wait for the previous transaction to complete. After that, the client is told to retry."""
 COMPLETION_SLOT_MS: Final = 250
-"""A transaction without a successor is completed when the next slot but one begins. Those of all transactional ids are
-then written at the same moment, and the replicas get them in one message."""
+"""If no further request arrives, the Complete record is written one to two intervals of this length later, at the start
+of an interval. The records of all transactional ids are thus written together, and replicated in one message.
+"""
 CROWDED_EXPIRATION_MS: Final = 86_400_000
-"""While a coordinator has many ids, each is forgotten after a day without use, because some clients take new ones again
-and again: Flink's sink does so for each checkpoint. Partitions forget an idle producer after a day, too."""
+"""While a coordinator has many ids, an unused one expires after a day. Some clients keep creating new ids; Flink's sink
+does so for each checkpoint. Partitions also forget an idle producer after a day.
+"""
 _RETRY_MS: Final = 200
-"""Between two attempts to write a record that nobody waits for."""
+"""The pause before a failed step, such as writing a record or sending the markers, is tried again."""
 _LOGGED_PARTITIONS_MAX: Final = 10
 _CLIENT_ID_LENGTH_MAX: Final = 255
-"""The client id is only shown to operators. It is in no record, so no budget counts it."""
+"""The client id is only shown to operators. It is cut short because it is not stored, so no memory budget covers it."""
 
 
 class Markers(NamedTuple):
@@ -65,7 +66,7 @@ class Markers(NamedTuple):
 
     producer: ProducerIdAndEpoch
     commits: bool
-    transaction_version: int  # 2: their epoch is above that of the records
+    transaction_version: int  # 2: the markers' epoch is above that of the records
     partitions: tuple[TransactionPartition, ...]
 
 
@@ -78,7 +79,7 @@ class _Outcome(Enum):
 
 
 class _Progress(Enum):
-    """How far the markers are, while the state is PrepareCommit or PrepareAbort."""
+    """The progress of sending the markers, while the state is PrepareCommit or PrepareAbort."""
 
     TO_SEND = "to send"
     DUE = "due"
@@ -87,7 +88,7 @@ class _Progress(Enum):
 
 
 class _Waiting(NamedTuple):
-    """A request that waits until the transaction before it is completed."""
+    """A request that waits for the previous transaction to complete, or for an append to enter the log."""
 
     ticket: Ticket
     request: Request
@@ -102,11 +103,11 @@ class _Answered(NamedTuple):
 
 @dataclass(slots=True)
 class _Write:
-    """An append whose outcome is open."""
+    """An append that has neither been committed nor failed yet."""
 
     metadata: TransactionMetadata | None  # None: a tombstone
     responses: list[_Answered]
-    completes: bool = False  # it ends the state for which markers were sent
+    completes: bool = False  # True if it includes a transaction's Complete record
     in_log: bool = False
 
 
@@ -122,29 +123,31 @@ class Transaction:
     ) -> None:
         """Creates the state of one transactional id.
 
-        `metadata` are those in the log, which every replica in sync has; None for a new id.
+        :param metadata: the state in the log, which every in-sync replica has, or None for a new id
         """
         self.transactional_id = transactional_id
-        self.metadata = metadata  # as in the leader's log
-        self.client_id = ""  # of the last client that began to use the id; "" if this coordinator has not heard of it
+        self.metadata = metadata  # the latest state in the leader's log
+        self.client_id = ""  # from the last InitProducerId; "" if this coordinator has not served one
         self.client_host = ""
         self._context = context
         self._waiting: list[_Waiting] = []
         self._writes: dict[Token, _Write] = {}
         self._next_token = 0
         self._last_token = Token(0)
-        self._outcome = _Outcome.REPLICATED  # of the append with the last token that is in the log
+        self._outcome = _Outcome.REPLICATED  # of the append with `_last_token`, the latest one in the log
         self._is_entering_log = False  # an append has been decided on, and is not in the log yet
         self._progress = _Progress.TO_SEND
         self._retry_at_ms = 0
-        self._complete_at_ms = 0  # without a request; once every partition has its marker
+        self._complete_at_ms = 0  # when to write the Complete record if no request arrives first
         self._opened_ms = self._used_ms = now_ms  # monotonic, unlike the times in the metadata
-        self._unused_days = 0  # since `_used_ms`, when the machine last checked whether it has expired
+        self._unused_days = 0  # full days since `_used_ms`, as of the last check for expiry
         self._is_time_out_logged = False
         self._liveness: Liveness | None = None  # None: the producer has not connected to this coordinator
-        self._added: dict[TransactionPartition, None] = {}  # by a client, and their leaders were not told yet
+        # The partitions that a client has added, and whose leaders have not been told yet.
+        self._added: dict[TransactionPartition, None] = {}
         self._late_requests: LateRequests | None = None  # None: no transaction has ended without a new epoch
-        self._begun_over = LastConnection(-1 if metadata is None else now_ms)  # by new producers
+        # Detects delayed InitProducerId requests from new producers.
+        self._begun_over = LastConnection(-1 if metadata is None else now_ms)
         if metadata is not None:
             if metadata.protocol < EPOCH_BUMPS and metadata.state is not TransactionState.EMPTY:
                 self._late_requests = LateRequests(metadata.current, None, now_ms)
@@ -157,7 +160,7 @@ class Transaction:
 
     @property
     def is_gone(self) -> bool:
-        """True if nothing is known of the id, nor waits for an answer."""
+        """True if the id has no state, and no append or request is pending."""
         is_settled = not self._writes and self._outcome is _Outcome.REPLICATED
         return self.metadata is None and is_settled and not self._waiting
 
@@ -183,7 +186,7 @@ class Transaction:
     # --- requests ---
 
     def ask(self, request: Request, ticket: Ticket, now_ms: int) -> Effects:
-        """Takes up a request, whose reply is a `Response` (`decisions.py`)."""
+        """Handles a request. The reply to `ticket` is a `Response` (see `decisions.py`)."""
         waiting = _Waiting(ticket, request, now_ms + HOLD_MS)
         if self._is_entering_log:
             self._waiting.append(waiting)
@@ -201,19 +204,19 @@ class Transaction:
 
     @property
     def is_committing(self) -> bool:
-        """True if a commit may be decided while some of its partitions lack their markers."""
+        """True if a commit may have been decided, and some of its partitions do not have their markers yet."""
         is_decided = self.metadata is not None and self.metadata.state is TransactionState.PREPARE_COMMIT
         return self._is_entering_log or (is_decided and not self._has_all_markers)
 
     @property
     def _is_put_off(self) -> bool:
-        """True if nobody waits for the Complete record."""
+        """True if the Complete record can be delayed, because no request waits for it."""
         return self._has_all_markers and not self._waiting
 
     def connect(self, session: ProducerSession, ticket: Ticket) -> Effects:
-        """Takes up a stream that a producer has opened.
+        """Registers a session stream that a producer has opened.
 
-        It is answered if it does not use this id, or no longer does.
+        If the producer does not own this id, the reply is PRODUCER_FENCED. Otherwise there is no reply.
         """
         metadata = self.metadata
         if metadata is None or session.producer not in (metadata.current, metadata.former):
@@ -231,8 +234,11 @@ class Transaction:
         self._waiting = [waiting for waiting in self._waiting if waiting.ticket != ticket]
 
     def _decide(self, requests: Iterable[_Waiting], now_ms: int, after: TransactionMetadata | None = None) -> Effects:
-        """Decides on requests one after the other, and writes what they change in one batch. `after` is the state to
-        begin with, if it must be written, too: the transaction before is completed."""
+        """Decides on the requests in order, and writes all their changes in one batch.
+
+        :param after: the Complete state of the previous transaction, if it still has to be written. It goes first in
+            the batch, and the requests are decided against it.
+        """
         metadata = self.metadata if after is None else after
         states: list[TransactionMetadata | None] = [] if after is None else [after]
         results: list[_Answered] = []
@@ -266,7 +272,7 @@ class Transaction:
 
     def _may_be_late(self, request: Request, metadata: TransactionMetadata | None, now_ms: int) -> bool:
         """Returns True if the request must have no effect now, because it may belong to an earlier transaction."""
-        if isinstance(request, InitProducerIdRequest):  # it would fence the producer that has sent it
+        if isinstance(request, InitProducerIdRequest):  # a delayed duplicate would fence its own sender
             origin = request.connection or request.attempt
             if request.producer_id is not None or origin is None:
                 return False
@@ -281,7 +287,10 @@ class Transaction:
     def _note_connection(
         self, request: Request, before: TransactionMetadata | None, after: TransactionMetadata | None, now_ms: int
     ) -> None:
-        """Remembers over which connection a transaction has begun or ended, if the next one has the same epoch."""
+        """Remembers which connection began or ended a transaction, if the producer's epoch stays the same.
+
+        `LateRequests` needs this to recognize delayed requests.
+        """
         if before is None or after is None or before.current != after.current:
             return
         was_open, is_open = (metadata.state is TransactionState.ONGOING for metadata in (before, after))
@@ -301,7 +310,7 @@ class Transaction:
                 self._liveness = None  # another process uses the id now
 
     def _response(self, results: list[_Answered]) -> Effects:
-        """Answers that change nothing go out once the state that they rest on is replicated."""
+        """Sends the responses to requests that changed nothing, once the state that they depend on is replicated."""
         if not results:
             return []
         if self._outcome is _Outcome.PENDING:
@@ -344,7 +353,7 @@ class Transaction:
     def _note_added(self, request: Request, result: Response) -> None:
         """Remembers the partitions that a client has added, for `take_added`.
 
-        With protocol 2, it is the leaders that add partitions.
+        This does not apply to protocol 2, in which the leaders add the partitions themselves.
         """
         if not isinstance(request, AddPartitionsRequest) or request.client_version >= EPOCH_BUMPS:
             return
@@ -352,7 +361,7 @@ class Transaction:
             self._added.update(dict.fromkeys(request.partitions))
 
     def take_added(self) -> tuple[ProducerIdAndEpoch, Sequence[TransactionPartition]] | None:
-        """Returns the partitions that the client has just added, once, so that their leaders can be told."""
+        """Returns and forgets the partitions that the client has just added, so that their leaders can be told."""
         if not self._added:
             return None
         added = tuple(self._added)
@@ -376,9 +385,7 @@ class Transaction:
     # --- the end of a transaction ---
 
     def take_markers(self) -> Markers | None:
-        """Returns the markers that must be sent now, once; `markers_written` must be called when every partition has
-        them.
-        """
+        """Returns the markers that are due, or None. The caller must send them, and then call `markers_written`."""
         metadata = self.metadata
         if metadata is None or self._progress is not _Progress.DUE:
             return None
@@ -387,11 +394,11 @@ class Transaction:
             ProducerIdAndEpoch(metadata.producer_id, metadata.producer_epoch),
             metadata.state.is_commit,
             metadata.protocol,
-            tuple(sorted(metadata.partitions, key=itemgetter(0, 1))),  # the same in each run of a simulation
+            tuple(sorted(metadata.partitions, key=itemgetter(0, 1))),  # sorted, so that simulations are repeatable
         )
 
     def markers_written(self, error: ErrorCode, now_ms: int) -> Effects:
-        """Takes up the outcome of sending the markers. With an error, they are sent again later."""
+        """Handles the outcome of sending the markers. After an error, they are sent again later."""
         if error is ErrorCode.NONE:
             self._progress = _Progress.WRITTEN
             self._complete_at_ms = (now_ms // COMPLETION_SLOT_MS + 2) * COMPLETION_SLOT_MS
@@ -422,7 +429,8 @@ class Transaction:
         if after is None:
             self._retry_at_ms = now_ms + _RETRY_MS
             return []
-        # Repeated ends of protocol 1 come first: after other requests they would end the next transaction.
+        # Handle repeated EndTxn requests of protocol 1 first. After other requests, they would end the next
+        # transaction.
         waiting = sorted(self._waiting, key=_may_open_next)
         self._waiting = []
         return self._decide(waiting, now_ms, after)
@@ -437,7 +445,7 @@ class Transaction:
         return min(deadlines, default=None)
 
     def _next_step_ms(self) -> int | None:
-        """Returns when this machine must do something by itself; None if it waits for something else than time."""
+        """Returns the time of the next timed step, or None if the machine is waiting for an event instead."""
         metadata = self.metadata
         if self._is_entering_log:
             return None
@@ -462,10 +470,10 @@ class Transaction:
         return ends_ms if gone_ms is None else min(ends_ms, gone_ms)
 
     def hurry(self, now_ms: int) -> None:
-        """Makes what this state waits for due now, for test clusters.
+        """Makes the next timed step due now. Test clusters use this.
 
-        That is the time-out of an open transaction, the Complete record of one that has ended, or the expiry of an id
-        without one.
+        That step is the timeout of an open transaction, the Complete record of an ended one, or the expiry of an idle
+        id.
         """
         if self.metadata is None:
             return
@@ -489,7 +497,7 @@ class Transaction:
         if metadata is not None and metadata.state.is_prepare:
             return self._go_on(now_ms)
         if metadata is not None and metadata.state is TransactionState.ONGOING:
-            if not self._is_time_out_logged:  # the log may refuse the record for long
+            if not self._is_time_out_logged:  # warn only once, even if the abort has to be retried
                 self._is_time_out_logged = True
                 self._log_time_out(metadata, now_ms)
             return self._write([abort(metadata, self._context, former=metadata.current, timed_out=True)], [])
@@ -499,7 +507,7 @@ class Transaction:
             ):
                 self._unused_days += 1
                 return []
-            if self._liveness is not None and self._liveness.is_connected:  # its process may go on at any time
+            if self._liveness is not None and self._liveness.is_connected:  # the producer may resume at any time
                 self._used_ms = now_ms
                 self._unused_days = 0
                 return self._write([replace(metadata, updated_ms=self._context.wall_ms())], [])
@@ -507,7 +515,7 @@ class Transaction:
         return self._write([None], [])
 
     def _log_time_out(self, metadata: TransactionMetadata, now_ms: int) -> None:
-        """Readers of committed records have waited at these partitions; this says for whom."""
+        """Logs which producer has blocked `read_committed` consumers, and on which partitions."""
         partitions = sorted(f"{partition.topic}-{partition.partition}" for partition in metadata.partitions)
         is_late = now_ms >= self._opened_ms + metadata.timeout_ms
         logger.warning(

@@ -1,20 +1,22 @@
 """A group of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup, and who may commit offsets. Pure.
 
-It answers as Apache Kafka's GroupMetadataManager and ClassicGroup do. The states are those of `rebalance.py`:
+It responds like Apache Kafka's GroupMetadataManager and ClassicGroup. The table shows the result of each request in
+each of the states of `rebalance.py`:
 
-    request \\ state    Empty                Preparing-           Completing-           Stable
-    join, no id        first rebalance      waits                rebalance             rebalance
-    join, own id       UNKNOWN_MEMBER_ID    waits                same metadata: told   leader, new metadata: rebalance
-                                            of the generation,   of the generation     else told of the generation
-                                            else rebalance
-    sync               UNKNOWN_MEMBER_ID    REBALANCE_IN_PROGRESS  waits for leader    its assignment
-    heartbeat          UNKNOWN_MEMBER_ID    REBALANCE_IN_PROGRESS  NONE                NONE
-    commit, member     UNKNOWN_MEMBER_ID    NONE                 REBALANCE_IN_PROGRESS NONE
-    commit, outside    NONE                 UNKNOWN_MEMBER_ID    UNKNOWN_MEMBER_ID     UNKNOWN_MEMBER_ID
+    request              Empty               PreparingRebalance      CompletingRebalance     Stable
+    join, no id          first rebalance     waits                   rebalance               rebalance
+    join, own id         UNKNOWN_MEMBER_ID   waits                   current generation *    current generation **
+    sync                 UNKNOWN_MEMBER_ID   REBALANCE_IN_PROGRESS   waits for the leader    its assignment
+    heartbeat            UNKNOWN_MEMBER_ID   REBALANCE_IN_PROGRESS   NONE                    NONE
+    commit, member       UNKNOWN_MEMBER_ID   NONE                    REBALANCE_IN_PROGRESS   NONE
+    commit, non-member   NONE                UNKNOWN_MEMBER_ID       UNKNOWN_MEMBER_ID       UNKNOWN_MEMBER_ID
 
-In a transaction a member may commit while the rebalance completes, too, and an outside client at any time.
+    *  A rebalance starts instead if the member's metadata have changed.
+    ** A rebalance starts instead if the member's metadata have changed, or if it is the leader.
 
-A group without a protocol type never had a member: it only keeps offsets (a "simple" group).
+Inside a transaction, a member may also commit during CompletingRebalance, and a non-member may commit at any time.
+
+A group without a protocol type has never had a member, and only stores offsets. Kafka calls it a "simple" group.
 """
 
 from __future__ import annotations
@@ -62,8 +64,8 @@ _NO_MEMBERS: Final = (GroupState.EMPTY, GroupState.DEAD)
 class ClassicGroup:
     """A group whose leader assigns the partitions. Implements `ClassicProtocolGroup`.
 
-    `wall_ms` is read only for timestamps in records (rule 28). `new_member_id` makes a unique id that begins with the
-    name that it is given. Each new generation is above what `epoch_floor` returns.
+    `wall_ms` is used only for timestamps in records (rule 28). `new_member_id` returns a unique id with the given
+    prefix. Each new generation id is higher than the value of `epoch_floor()`.
     """
 
     def __init__(
@@ -77,7 +79,8 @@ class ClassicGroup:
     ) -> None:
         self._rebalance = Rebalance(group_id, config, wall_ms, epoch_floor)
         self._new_member_id = new_member_id
-        self._subscribed: tuple[int, frozenset[str] | None] = (NO_GENERATION, None)  # of this generation
+        # A cache of the subscribed topics, with the generation for which they were parsed.
+        self._subscribed: tuple[int, frozenset[str] | None] = (NO_GENERATION, None)
 
     @classmethod
     def from_record(
@@ -93,7 +96,7 @@ class ClassicGroup:
     ) -> ClassicGroup:
         """Returns the group as a GroupMetadata record describes it. The session of each member begins now.
 
-        :raises WireError: the value is not that of such a record.
+        :raises WireError: the value is not a valid GroupMetadata record.
         """
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms, epoch_floor=epoch_floor)
         rebalance = group._rebalance
@@ -126,7 +129,7 @@ class ClassicGroup:
         wall_ms: Callable[[], int],
         now_ms: int,
     ) -> ClassicGroup:
-        """Returns a stable group of consumers that were members of a KIP-848 group. All support a common protocol."""
+        """Returns a stable group made of the members of a KIP-848 group. They must all support a common protocol."""
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
         rebalance = group._rebalance
         rebalance.generation_id = generation_id
@@ -148,9 +151,9 @@ class ClassicGroup:
         new_member_id: Callable[[str], str],
         wall_ms: Callable[[], int],
     ) -> ClassicGroup:
-        """Returns an empty group of consumers that was one of KIP-848.
+        """Returns an empty consumer group that replaces an empty KIP-848 group.
 
-        `since_wall_ms` is when it became empty; None: now.
+        :param since_wall_ms: when the group became empty, or None for now
         """
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
         rebalance = group._rebalance
@@ -184,12 +187,12 @@ class ClassicGroup:
 
     @property
     def protocol_name(self) -> str | None:
-        """Of this generation."""
+        """The protocol that was selected for the current generation."""
         return self._rebalance.protocol_name
 
     @property
     def members(self) -> Members:
-        """To be read only."""
+        """The group's members. Callers must not change them."""
         return self._rebalance.members
 
     @property
@@ -203,7 +206,7 @@ class ClassicGroup:
 
     @property
     def mirrors_log(self) -> bool:
-        """Only complete generations are written; a rebalance is in memory alone."""
+        """Always False, because only complete generations are written. A rebalance exists only in memory."""
         return False
 
     @property
@@ -216,7 +219,7 @@ class ClassicGroup:
 
     @property
     def metadata_bytes(self) -> int:
-        """The memory that all members and pending ids take, about."""
+        """The approximate memory of all members and pending member ids, in bytes."""
         return self.members.metadata_bytes + self.members.pending_bytes
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
@@ -266,8 +269,9 @@ class ClassicGroup:
         if _differ(request.protocol_type, rebalance.protocol_type):
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if _differ(request.protocol_name, rebalance.protocol_name):
-            # A KIP-848 group tells each member its own favourite. If the group became classic since then, the member
-            # has to learn the common protocol. Consumers give up at the other error.
+            # A KIP-848 group tells each classic member the protocol that this member prefers. If the group has become
+            # classic since then, the member must rejoin to learn the common protocol. Consumers treat
+            # INCONSISTENT_GROUP_PROTOCOL as fatal.
             member = rebalance.members[request.member_id]
             was_offered = request.generation_id == member.member_epoch and member.supports(request.protocol_name)
             return ErrorCode.REBALANCE_IN_PROGRESS if was_offered else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
@@ -289,7 +293,7 @@ class ClassicGroup:
         return ErrorCode.NONE if known else ErrorCode.ILLEGAL_GENERATION
 
     def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
-        """Takes the same time in a group of any size."""
+        """Handles a heartbeat in constant time, whatever the size of the group."""
         rebalance = self._rebalance
         error = self._check_member(request)
         if error is not ErrorCode.NONE:
@@ -339,8 +343,8 @@ class ClassicGroup:
     def forget_ticket(self, ticket: Ticket) -> None:
         """Forgets the ticket of a waiting client whose connection is gone.
 
-        Its member stays, because the client may connect again and repeat the request. It cannot do so before it was
-        told its member id: then the next tick expires the member.
+        The member stays in the group, because the client may reconnect and repeat the request. A client that has not
+        received its member id yet cannot do that, so its member expires at the next tick.
         """
         rebalance = self._rebalance
         for member in rebalance.members:
@@ -400,7 +404,7 @@ class ClassicGroup:
         return self._rebalance.sessions.take_effects()
 
     def go_on_without(self, member_ids: Collection[str], now_ms: int) -> Effects:
-        """Ends the rebalance as at its time-out, if it waits for these members alone."""
+        """Ends the rebalance as if it had timed out, provided that it waits only for these members."""
         self._rebalance.go_on_without(member_ids, now_ms)
         return self._rebalance.sessions.take_effects()
 
@@ -409,7 +413,7 @@ class ClassicGroup:
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
         """Checks that the sender may commit.
 
-        A member may commit under its generation until the next one begins, also while that one gathers members.
+        A member may commit with its generation id until the next generation begins, which includes PreparingRebalance.
         """
         rebalance = self._rebalance
         generation_id = request.generation_or_member_epoch
@@ -417,7 +421,7 @@ class ClassicGroup:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         if generation_id < 0 and rebalance.state is GroupState.EMPTY:
             return ErrorCode.NONE
-        if request.is_anonymous:  # while the group has members
+        if request.is_anonymous:  # a non-member wants to commit for a group that has members
             return ErrorCode.NONE if request.is_transactional else ErrorCode.UNKNOWN_MEMBER_ID
         error = rebalance.members.check(request.member_id, request.group_instance_id)
         if error is not ErrorCode.NONE:
@@ -426,7 +430,7 @@ class ClassicGroup:
         if generation_id != rebalance.generation_id and generation_id != member.member_epoch:
             return ErrorCode.ILLEGAL_GENERATION
         if request.is_transactional:
-            return ErrorCode.NONE  # it comes from a producer, and is no sign that the consumer lives
+            return ErrorCode.NONE  # a producer sent this, so it does not show that the consumer is alive
         if rebalance.state is GroupState.COMPLETING_REBALANCE:
             return ErrorCode.REBALANCE_IN_PROGRESS
         rebalance.sessions.touch(member, now_ms)
@@ -437,7 +441,10 @@ class ClassicGroup:
         return ErrorCode.GROUP_ID_NOT_FOUND if self.state is GroupState.DEAD else ErrorCode.NONE
 
     def check_offset_delete(self) -> ErrorCode:
-        """Returns NON_EMPTY_GROUP if the members are no consumers, as nobody knows which topics they read."""
+        """Checks that offsets may be deleted.
+
+        Returns NON_EMPTY_GROUP if the members are not consumers, because their topics are then unknown.
+        """
         if self.state is GroupState.DEAD:
             return ErrorCode.GROUP_ID_NOT_FOUND
         is_known = self.state is GroupState.EMPTY or self.protocol_type == CONSUMER_PROTOCOL_TYPE
@@ -445,7 +452,7 @@ class ClassicGroup:
 
     @property
     def may_expire(self) -> bool:
-        """False while it is not settled, or cannot be known, which topics the members read."""
+        """True if offsets may expire. They may not during a rebalance, or if the members' topics are unknown."""
         if self.state in _NO_MEMBERS:
             return True
         return self.state is GroupState.STABLE and self.protocol_type == CONSUMER_PROTOCOL_TYPE
@@ -484,7 +491,7 @@ class ClassicGroup:
         return ListedGroup(self.group_id, self._rebalance.protocol_type or "", self.state, self.type)
 
     def described(self) -> DescribedGroup:
-        """Describes the group. Only a stable group shows the metadata of its members: before, no protocol is chosen."""
+        """Describes the group. Members' metadata are shown only when it is stable and a protocol has been chosen."""
         rebalance = self._rebalance
         name = rebalance.protocol_name if rebalance.state is GroupState.STABLE else None
         return DescribedGroup(

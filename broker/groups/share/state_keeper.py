@@ -1,6 +1,6 @@
-"""The coordinator's side of share partitions: where a group begins, and the loads and writes of leaders.
+"""The coordinator's side of share partitions. It decides where a group starts, and stores the leaders' state.
 
-The rules are in `stored_partitions.py`. Nothing is shown to a leader before all in-sync replicas have it (rule 21).
+The rules are in `stored_partitions.py`. A leader sees no state until all in-sync replicas have it (rule 21).
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from .stored_records import OpenStart
 _OFFSETS: Final = 1 << 40
 _EPOCHS: Final = 1 << 23
 _PAUSE_MS: Final = 25
-"""The leader of a new topic needs a moment to make its log."""
+"""The pause before a leader is asked again. The leader of a new topic needs a moment to create its log."""
 
 
 class StateKeeper:
-    """One per broker."""
+    """Loads and stores the state of share partitions for this broker's share groups. There is one per broker."""
 
     def __init__(
         self, shard_of: Callable[[str], GroupShard | ErrorCode], leaders: PartitionLeaders, refresh: MetadataRefresh
@@ -44,7 +44,7 @@ class StateKeeper:
         self.leaders: Final = leaders
 
     def find(self, group_id: str) -> tuple[GroupShard, ShareGroup] | ErrorCode:
-        """Returns the share group, if this broker serves it now. Ask again after each await."""
+        """Returns the share group and its shard, if this broker coordinates it now. Call it again after each await."""
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return shard
@@ -74,17 +74,17 @@ class StateKeeper:
         return Starts(states, settings.share_auto_offset_reset == "latest")
 
     async def _current_settings(self, shard: GroupShard, group_id: str) -> GroupSettings:
-        """Returns the latest settings.
+        """Returns the group's settings, after a brief wait for the latest metadata.
 
-        A program may set `share.auto.offset.reset` at another broker, and subscribe at once.
+        A program may set `share.auto.offset.reset` through another broker, and subscribe immediately afterwards.
         """
         await self._refresh.wait_briefly()
         return shard.context.factory.settings.of(group_id)
 
     async def _follow_setting(self, group_id: str, partition: TopicIdPartition) -> ErrorCode:
-        """Moves a partition's start to where share.auto.offset.reset now says.
+        """Moves the start of a partition that is still unused, if `share.auto.offset.reset` is no longer `latest`.
 
-        As in Kafka, a setting other than the default still counts if it comes after the join.
+        As in Kafka, a value other than the default takes effect even if it is set after a member has joined.
         """
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not shard_and_group[1].stored.is_at_latest(partition):
@@ -105,12 +105,14 @@ class StateKeeper:
 
     @staticmethod
     def store_starts(shard: GroupShard, group: ShareGroup, names: Collection[str], starts: Starts) -> ErrorCode:
-        """Appends the first state of each partition of these topics that has none. Those that `look_up_starts` did not
-        return are newer than the subscription, and begin at their first records."""
+        """Appends an initial state for each partition of these topics that has none.
+
+        A partition that is missing from `starts` is newer than the subscription, so it starts at its first record.
+        """
         return append(shard, group.stored, group.stored.begun(_existing(shard, names), starts))
 
     async def close_starts(self, group_id: str, partitions: Collection[TopicIdPartition]) -> None:
-        """Replaces open starts by offsets, as far as the leaders answer now."""
+        """Replaces each `OpenStart` with an actual start offset, if the partition's leader responds now."""
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not (wanted := shard_and_group[1].stored.open_starts(partitions)):
             return
@@ -149,13 +151,14 @@ class StateKeeper:
         return SharePartitionResponse(state_epoch=loaded.state_epoch, snapshot=loaded.state)
 
     async def write(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
-        """Stores the writes in one append, as far as their size allows."""
+        """Stores the writes, in a single append if they fit."""
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode):
             return [shard_and_group] * len(writes)
         shard, group = shard_and_group
         errors, changes = group.stored.written(writes)
-        # A leader relies on this answer to deliver records. Without an append, a replaced coordinator could give it.
+        # The leader delivers records based on this response. If nothing is appended, confirm that this broker is still
+        # the coordinator.
         error = await commit(shard, group.stored, changes) if changes else await confirmed(shard, group.stored)
         return [error] * len(writes) if error else errors
 
@@ -169,9 +172,9 @@ class StateKeeper:
 
 
 def follow_topics(shard: GroupShard) -> None:
-    """Forgets deleted topics, and lets new partitions of subscribed ones begin at their first records.
+    """Forgets deleted topics, and starts the new partitions of subscribed topics at their first records.
 
-    If an append fails, the next change of the topics or a leader's load does the same.
+    If an append fails, the work is repeated when the topics next change, or when a leader loads the partition.
     """
     topics = shard.context.factory.topics
     for entry in tuple(shard.entries.values()):
@@ -185,7 +188,7 @@ def follow_topics(shard: GroupShard) -> None:
 
 
 async def confirmed(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:
-    """Returns NONE if what the shard had in memory at this call was the latest state, and is committed."""
+    """Returns NONE if the shard's state at the time of this call is committed, and no newer coordinator exists."""
     return await commit(shard, stored, {}) or (
         ErrorCode.NONE if await shard.log.still_leads() else ErrorCode.NOT_COORDINATOR
     )
@@ -196,9 +199,10 @@ def _existing(shard: GroupShard, names: Collection[str]) -> list[TopicMetadata]:
 
 
 def _new_state_epoch(shard: GroupShard) -> int:
-    """Returns the place of the load's record in the log, so it never repeats, not even after the group was deleted.
+    """Returns a state epoch that never repeats, even after the group is deleted.
 
-    The leader epoch is part of it because an unclean election reuses offsets.
+    It is made from the offset at which the record for this load will be written. It also includes the leader epoch,
+    because offsets are reused after an unclean election.
     """
     log = shard.log
     return (log.leader_epoch % _EPOCHS) * _OFFSETS + log.log_end_offset() % _OFFSETS
@@ -213,12 +217,13 @@ async def look_up_starts(
 ) -> dict[TopicIdPartition, bytes | OpenStart]:
     """Finds where a share group starts in new partitions, by `share.auto.offset.reset` at the time of the join.
 
-    Kafka looks that up at the first fetch and stores it with the first acknowledgement, so it skips what is written
-    before these, and again after each restart. Here it is stored before the partitions are assigned. If a leader cannot
-    be asked then, the time and the leader epoch of the join are stored instead, which give the offset later
-    (`OpenStart`).
+    Kafka looks up the start at the first fetch, and stores it with the first acknowledgement. It therefore skips
+    records that are written before that, and does so again after each restart. Klamm stores the start before it assigns
+    the partitions. If a leader is unreachable, the time and leader epoch of the join are stored instead (`OpenStart`),
+    and the offset is looked up from them later.
 
-    Returns the first state of each partition. It takes at most `LEADER_WAIT_MS`, unless a leader is known to be slow.
+    Returns the initial state of each partition. The call takes at most `LEADER_WAIT_MS`, unless a leader is known to be
+    slow.
     """
     reset = settings.share_auto_offset_reset
     read_committed = settings.share_isolation_level == "read_committed"
@@ -230,7 +235,8 @@ async def look_up_starts(
     ends_ms = clock.monotonic_ms() + LEADER_WAIT_MS
     now = OpenStart(timestamp, NONE_ID, read_committed)
     snapshots = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
-    if reset == "earliest":  # not offset 0, or records that were deleted before the join would count as lost jobs
+    # The start must be looked up. With offset 0, records that were deleted before the join would count as lost jobs.
+    if reset == "earliest":
         later = dict.fromkeys(partitions, now)
     while (left_ms := ends_ms - clock.monotonic_ms() - _PAUSE_MS) > 0:
         left = {

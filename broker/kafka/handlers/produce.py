@@ -4,8 +4,9 @@ Versions 3 to 13. 3 is the first with record batches (magic 2); 4 may return KAF
 offset; 7 allows zstd (KIP-110); 8 adds error messages (KIP-467); 9 is flexible; 10 names the new leader together with
 NOT_LEADER_OR_FOLLOWER (KIP-951); 13 names topics by id (KIP-516).
 
-Versions 11 and 12 are about batches in a partition that their transaction does not know (KIP-890). Up to 10, they get
-INVALID_TXN_STATE, which ends most producers; in 11, TRANSACTION_ABORTABLE; from 12 on, the broker adds the partition.
+Versions 11 and 12 change what happens to a batch whose partition has not been added to its transaction (KIP-890). Up to
+version 10 it gets INVALID_TXN_STATE, which is fatal for most producers. In version 11 it gets TRANSACTION_ABORTABLE.
+From version 12 on, the broker adds the partition itself.
 
 Batches of formats 0 and 1 are refused with UNSUPPORTED_FOR_MESSAGE_FORMAT, where Apache Kafka returns INVALID_RECORD.
 """
@@ -79,8 +80,9 @@ class Request(NamedTuple):
 
 
 OneBatch = tuple[str | None, int, int, str, UUID | None, int, int, int]
-"""A request with one batch: transactional id, acks, time-out in ms, the topic's name and id, and the fields of its
-`Partition`. Most requests are like that, and a plain tuple is made fastest."""
+"""A request with one batch: the transactional id, acks, the timeout in ms, the topic's name and id, and the fields of
+its `Partition`. Most requests have only one batch, and a plain tuple is the fastest to create.
+"""
 
 
 def read_request(frame: bytearray, position: int, version: int, client_limit: ClientLimit | None = None) -> Request:
@@ -110,15 +112,15 @@ def read_request(frame: bytearray, position: int, version: int, client_limit: Cl
 
 
 def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch | None:
-    """Decodes a flexible request with one batch in a third of the time. Returns None for any other request."""
-    length: int  # compiled code calculates faster with numbers whose type it knows
+    """Decodes a flexible request with one batch, three times as fast as `read_request`. Returns None for others."""
+    length: int  # the annotations make the arithmetic faster when this module is compiled
     size: int
     topic_count: int
     partition_count: int
     try:
         length, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
         transactional_id = None
-        if length:  # plus one
+        if length:  # a compact string stores its length plus one, and 0 means null
             if not 1 < length <= 0x7F:
                 return None
             transactional_id = frame[position + 1 : position + length].decode()
@@ -165,7 +167,7 @@ def _request_of(single: OneBatch) -> Request:
 
 
 def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | Deferred | None:
-    """Appends at once, in the order of the requests. The response may have to wait for the replicas.
+    """Appends the batches at once, in the order of the requests. The response may have to wait for the replicas.
 
     :raises WireError: the bytes are not a produce request, or a request without a response (acks=0) has failed. Closing
         the connection is then the only way to tell the client.
@@ -174,7 +176,8 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     single = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
     if single is None:
         return handle_any(frame, read_request(frame, position, version, context.entries_max), context)
-    # A short way for one well-formed batch outside of transactions. It must come to the same result as the long one.
+    # This is the fast path for one well-formed batch outside a transaction. It must give the same result as
+    # `handle_any`.
     transactional_id, acks, timeout_ms, name, topic_id, number, start, end = single
     if topic_id is not None:
         name = context.broker.image().topic_names.get(topic_id, "")
@@ -204,7 +207,8 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
             if topic.topic_id is None:
                 unknown = _UNKNOWN_ID
             else:
-                # Without a name the batch is refused, and later ones must not overtake it: see `client_workarounds`.
+                # If the id is unknown, the batch is still passed on. The appender must remember its refusal, so that
+                # later batches do not overtake it (see `client_workarounds.py`).
                 name = topic_names.get(topic.topic_id) or _name_of_replicas(topic, context)
         names.append(name)
         if len(name) > MAX_TOPIC_NAME_LENGTH:
@@ -215,7 +219,7 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
             elif (malformed := _validate_batch(frame, start, end, version, transaction)) is not None:
                 batches.append(
                     partitions.produce_error(name, transaction, is_tool) or malformed
-                )  # permissions come first
+                )  # an authorization error takes precedence
             else:
                 batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
     outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction, is_tool)
@@ -252,7 +256,7 @@ def _name_of_replicas(topic: Topic, context: RequestContext) -> str:
 def _validate_batch(
     frame: bytearray, start: int, end: int, version: int, transaction: ProducerTransaction | None
 ) -> ProduceOutcome | None:
-    """Checks what does not depend on the partition. Returns the refusal, or None if the batch is well formed."""
+    """Runs the checks that do not depend on the partition. Returns the refusal, or None for a well-formed batch."""
     if end - start < HEADER_SIZE:
         if end - start > _MAGIC_OFFSET and frame[start + _MAGIC_OFFSET] < MAGIC_V2:
             return _old_format(frame[start + _MAGIC_OFFSET])
@@ -274,7 +278,8 @@ def _validate_batch(
         refusal = _refused(ErrorCode.INVALID_RECORD, f"the base offset of a produced batch is 0, not {base_offset}")
     else:
         return None
-    return transaction_error(memoryview(frame)[start:end], transaction) or refusal  # permissions come first
+    # An authorization error takes precedence.
+    return transaction_error(memoryview(frame)[start:end], transaction) or refusal
 
 
 def _refused(error: ErrorCode, message: str) -> ProduceOutcome:
