@@ -91,34 +91,38 @@ class LocalCluster:
         host: str = "127.0.0.1",
         command: Command = node_command,
     ) -> None:
-        """Configures the cluster.
+        """Configures the cluster, without starting it.
 
-        `data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
-
-        `settings` are any of docs/reference/configuration.md; each goes to the nodes that need it. In `broker_config`
-        and `controller_config`, one that both roles have goes to that role only. The ids of the brokers count up
-        from `first_broker_id`.
-
-        The brokers are assigned to the `racks` in turn. With `combined`, a broker and a controller with the same number
-        are one process, as in Kafka's combined mode. This needs less memory and starts faster, but killing one also
-        kills the other.
-
-        Nodes talk to each other through sockets that only their user can reach. With `over_tcp` they do so at their
-        ports, as nodes on several machines do: anybody on this machine can then pose as a node.
-
-        With `secure`, clients need TLS and a login, and may do only what they are allowed to. See `client_settings`.
-
-        With `testing`, the brokers record the requests of clients and take faults. See `control`.
-
-        With `registry`, it has a schema registry at `registry_url`. A number says how many instances. This needs
-        `pip install 'klamm[registry]'`.
-
-        With `bucket`, it copies its topics to object storage and can have tiered topics. Give a URL, or True for a
-        folder beside those of the nodes. See `bucket_url`.
-
-        With `spare=False`, no further cluster is started ahead for a next test. Use it if this one is the only one. A
-        cluster takes over the spare only if it has the same arguments and environment, and if nobody has asked for its
-        addresses before its start. A cluster with `data_folder`, `secure`, or a setting with a path or URL never does.
+        :param brokers: the number of brokers
+        :param controllers: the number of controllers; at least 1
+        :param data_folder: a folder for the nodes' files, which is kept when the cluster ends. Without it, a temporary
+            folder is created and removed.
+        :param settings: any settings of docs/reference/configuration.md, by name. Each goes to the nodes that need it.
+        :param broker_config: further settings. One that both roles have goes only to the brokers.
+        :param controller_config: further settings. One that both roles have goes only to the controllers.
+        :param first_broker_id: the id of the first broker; the others count up from it
+        :param racks: names of racks, to which the brokers are assigned in turn
+        :param combined: whether a broker and a controller with the same number are one process, as in Kafka's combined
+            mode. This needs less memory and starts faster, but killing one also kills the other.
+        :param over_tcp: whether nodes talk to each other at their ports, as nodes on several machines do. Anybody on
+            this machine can then pose as a node. By default, they use sockets that only their user can reach.
+        :param secure: whether clients need TLS and a login, and may do only what they are allowed to. See
+            `client_settings`.
+        :param testing: whether the brokers record the requests of clients and accept faults. See `control`.
+        :param registry: True for a schema registry at `registry_url`, or a number of instances. This needs `pip install
+            'klamm[registry]'`.
+        :param bucket: the URL of a bucket, or True for a folder beside those of the nodes. The cluster then copies its
+            topics there, and can have tiered topics. See `bucket_url`.
+        :param spare: whether to start a spare cluster in the background, so that the next test need not wait for one.
+            Pass False if this cluster is the only one. A cluster takes over the spare only if it has the same arguments
+            and environment, and if nobody has asked for its addresses before its start. A cluster with `data_folder`,
+            `secure`, or a setting with a path or URL never does.
+        :param host: the address at which the nodes listen
+        :param command: a function that returns the command line of a node's process, for example to run it under a
+            profiler. It gets the node's description, and the keyword `new_quorum`.
+        :raises ValueError: an argument is not valid, or `secure` is combined with `over_tcp`
+        :raises DeployError: nodes cannot run on this operating system, the registry is not installed, or the folder or
+            a setting does not suit a local cluster
         """
         check_operating_system()
         if brokers < 0 or controllers < 1:
@@ -263,10 +267,11 @@ class LocalCluster:
     def start(self, *, wait: bool = True, timeout_s: float = START_SECONDS_MAX) -> Self:
         """Starts all nodes that are down, and waits until the quorum has a leader and all brokers are unfenced.
 
-        With `wait=False` it returns as soon as all nodes are ready.
-
+        :param wait: False to return as soon as the nodes' processes are ready
+        :param timeout_s: how long to wait for each step, in seconds
         :raises NodeStartError: a node did not get ready; all nodes were stopped
         :raises WaitTimeoutError: the quorum or a broker was not ready in time
+        :raises ClusterStateError: the cluster was closed
         """
         if self._closed:
             raise ClusterStateError("this cluster was closed; create a new one")
@@ -299,7 +304,9 @@ class LocalCluster:
     def add_registry(self, *, timeout_s: float = START_SECONDS_MAX) -> str:
         """Starts a schema registry in a running cluster, unless it has one. Returns its URL.
 
-        :raises DeployError: it is not installed, or did not get ready
+        :param timeout_s: how long the registry may take to start, in seconds
+        :raises DeployError: the registry is not installed or did not get ready, or the cluster was closed
+        :raises ValueError: the cluster has no broker
         """
         if self._closed:
             raise ClusterStateError("this cluster was closed; create a new one")
@@ -318,6 +325,7 @@ class LocalCluster:
         """Shuts down the brokers one by one, and then the controllers. The data is kept, and `start` starts the cluster
         again.
 
+        :param timeout_s: how long each node may take to stop, in seconds
         :raises ClusterStateError: a node did not stop in time and was killed
         """
         self._announce_disruption()
@@ -343,10 +351,14 @@ class LocalCluster:
     def restore_from_bucket(self, *, at: datetime | None = None, timeout_s: float = START_SECONDS_MAX) -> str:
         """Kills all nodes, deletes their data, runs `klamm restore`, and starts them again. Returns what that printed.
 
-        What was written after the last round is lost, unless you call `stop` first. `at` chooses an earlier round. The
-        cluster keeps its addresses, and gets a new id.
+        Whatever was written after the last restore point is lost, unless you call `stop` first. The cluster keeps its
+        addresses, and gets a new id.
 
-        :raises ClusterStateError: it has no bucket, or the restore has failed
+        :param at: a time that selects an earlier restore point, like `klamm restore --at`; by default, the newest is
+            used
+        :param timeout_s: how long to wait for each step of the start after the restore, in seconds
+        :raises ClusterStateError: the cluster has no bucket, or the restore has failed
+        :raises DeployError: the cluster did not start again
         """
         if self.bucket_url is None or not self._layout.brokers:
             raise ClusterStateError("this cluster has no bucket; create it with bucket=True")
@@ -360,36 +372,61 @@ class LocalCluster:
     # --- one node ------------------------------------------------------------------------------------------------
 
     def kill(self, node: int | str) -> None:
-        """Kills a node with SIGKILL and waits until its process has ended."""
+        """Kills a node with SIGKILL and waits until its process has ended.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is down
+        """
         spec = self._layout.node(node)
         self._announce_disruption()
         self._processes.kill(spec)
         self._forget(spec)
 
     def pause(self, node: int | str) -> None:
-        """Pauses a node with SIGSTOP. It keeps its connections but does nothing."""
+        """Pauses a node with SIGSTOP. It keeps its connections but does nothing.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is down, or already paused
+        """
         self._announce_disruption()
         self._processes.pause(self._layout.node(node))
 
     def resume(self, node: int | str) -> None:
-        """Resumes a paused node with SIGCONT."""
+        """Resumes a paused node with SIGCONT.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is not paused
+        """
         self._processes.resume(self._layout.node(node))
 
     def cut_off(self, node: int | str) -> None:
         """Separates a node from all others, as if the network between them were broken. It runs, and clients reach it.
 
-        :raises NodeStateError: it is not running or does not respond, or the nodes use TCP
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is not running, does not respond or is a registry, or the nodes use TCP
         """
         self._processes.cut_off(self._layout.node(node))
 
     def reconnect(self, node: int | str) -> None:
-        """Ends `cut_off`."""
+        """Ends `cut_off`.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is not cut off
+        """
         self._processes.reconnect(self._layout.node(node))
 
     def stop_node(self, node: int | str, *, timeout_s: float = STOP_SECONDS_MAX) -> None:
-        """Shuts down one node cleanly.
+        """Shuts down one node cleanly. Does nothing if it is down.
 
-        :raises ClusterStateError: it did not stop in time and was killed
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :param timeout_s: how long the node may take to stop, in seconds
+        :raises KeyError: there is no such node
+        :raises ClusterStateError: the node did not stop in time and was killed
         """
         spec = self._layout.node(node)
         self._announce_disruption()
@@ -402,10 +439,15 @@ class LocalCluster:
     ) -> None:
         """Starts a node that is down and waits until it is ready, and for a broker until it is unfenced.
 
-        With `log_dir_lost`, a broker can start with an empty folder even if its old one had the last copy of a
-        partition.
-
-        :raises NodeStartError: it did not get ready
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :param wait: False to return as soon as a broker's process is ready, even if it is still fenced
+        :param log_dir_lost: whether a broker may start with an empty folder even if its old one had the last copy of a
+            partition
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises KeyError: there is no such node
+        :raises NodeStateError: the node is not down
+        :raises NodeStartError: the node did not get ready
+        :raises WaitTimeoutError: the broker was not unfenced in time
         """
         spec = self._layout.node(node)
         self._forget(spec)
@@ -417,21 +459,39 @@ class LocalCluster:
             await_unfenced(spec, self.observer, deadline=monotonic() + timeout_s)
 
     def restart(self, node: int | str, *, timeout_s: float = START_SECONDS_MAX) -> None:
-        """Shuts down a node if it is running, and starts it again."""
+        """Shuts down a node if it is running, and starts it again.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises KeyError: there is no such node
+        :raises DeployError: the node did not stop or start, as in `stop_node` and `start_node`
+        """
         if self._processes.state(self._layout.node(node)) is not ProcessState.DOWN:
             self.stop_node(node, timeout_s=timeout_s)
         self.start_node(node, timeout_s=timeout_s)
 
     def is_running(self, node: int | str | NodeSpec) -> bool:
-        """Returns True if the process of the node is running, and neither paused nor cut off."""
+        """Returns True if the process of the node is running, and neither paused nor cut off.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        """
         return self.state_of(node) is ProcessState.RUNNING
 
     def state_of(self, node: int | str | NodeSpec) -> ProcessState:
-        """Returns whether a node is running, paused, cut off or down."""
+        """Returns whether a node is running, paused, cut off or down.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        """
         return self._processes.state(node if isinstance(node, NodeSpec) else self._layout.node(node))
 
     def pid_of(self, node: int | str) -> int | None:
-        """Returns the pid of a node, or None if it is down."""
+        """Returns the pid of a node, or None if it is down.
+
+        :param node: the node's name, or a broker's id, as `LocalCluster` describes
+        :raises KeyError: there is no such node
+        """
         return self._processes.pid(self._layout.node(node))
 
     # --- what it says --------------------------------------------------------------------------------------------
@@ -449,13 +509,21 @@ class LocalCluster:
         return local_status(self._layout, self._processes, self.observer)
 
     def partition(self, topic: str, partition: int = 0) -> PartitionDescription | None:
-        """Returns leader, epochs, replicas and in-sync replicas of a partition, or None if it is not known yet."""
+        """Returns leader, epochs, replicas and in-sync replicas of a partition, or None if it is not known yet.
+
+        :param topic: the topic's name
+        :param partition: the partition's number
+        """
         description = self.observer.topic(topic)
         matching = [p for p in description.partitions if p.partition == partition] if description else []
         return matching[0] if matching else None
 
     def leader_of(self, topic: str, partition: int = 0) -> int | None:
-        """Returns the broker that leads the partition, or None."""
+        """Returns the id of the broker that leads a partition, or None if it has no leader or is not known yet.
+
+        :param topic: the topic's name
+        :param partition: the partition's number
+        """
         description = self.partition(topic, partition)
         return None if description is None or description.leader_id < 0 else description.leader_id
 
@@ -464,43 +532,66 @@ class LocalCluster:
         return self.observer.active_controller()
 
     def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `condition` until its result is true, and returns the result. The condition may be async.
+        """Calls `condition` until its result is true, and returns the result.
 
         Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
 
-        :raises WaitTimeoutError: this took too long; the message has the last result
+        :param condition: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the result was never true; the message has the last one
+        :raises TypeError: the condition is async, and this thread runs an event loop, which the call would block
         """
         return wait_until(condition, timeout_s=timeout_s, what=what)
 
     def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
+        """Calls `check` until none of its assertions fails, and returns its result.
 
-        :raises WaitTimeoutError: this took too long; the message has the last failed assertion
-        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
+        :param check: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the check never passed; the message has the last failed assertion
+        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`; or
+            it is async, and this thread runs an event loop
         """
         return eventually(check, timeout_s=timeout_s, what=what)
 
     # --- who may do what -----------------------------------------------------------------------------------------
 
     def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
-        """Returns what a client needs to connect, with the names of its library: "kafka-python", "aiokafka",
-        "confluent-kafka", "java" or "klamm". "schema-registry" is for the SchemaRegistryClient of confluent-kafka.
+        """Returns the settings that a client needs to connect, under the names that its library uses.
 
         A secure cluster has the users "app", which may do nothing until `allow` is called, and "admin", which may do
         everything. A plain one asks for no user, so that the same test can run against both.
 
-        :raises ValueError: there is no such client, user or mechanism
+        :param client: the library: "confluent-kafka", "kafka-python", "aiokafka", "java" or "klamm", or
+            "schema-registry" for the SchemaRegistryClient of confluent-kafka
+        :param user: the user to log in as; only a secure cluster uses it
+        :param mechanism: "SCRAM-SHA-512", "SCRAM-SHA-256" or "PLAIN"; only a secure cluster uses it
+        :raises ValueError: there is no such client, user or mechanism, or the client needs a registry and the cluster
+            has none
+        :raises ClusterStateError: the cluster is secure, and has not been started yet
         """
         return self._users.settings(client, user, mechanism)
 
     def add_user(self, user: str, password: str | None = None) -> str:
-        """Adds a user without any permission to a secure cluster, or changes its password. Returns the password, which
-        is random unless you give one.
+        """Adds a user without any permission to a secure cluster, or changes its password. Returns the password.
+
+        :param user: the user's name
+        :param password: the password; by default, a random one
+        :raises ValueError: the name or the password is empty
+        :raises ClusterStateError: the cluster is not secure
         """
         return self._users.add(user, password)
 
     def remove_user(self, user: str) -> None:
-        """Undoes `add_user`: removes the user's password, or gives "app" and "admin" their first one again."""
+        """Undoes `add_user`: removes the user's password, or gives "app" and "admin" their first one again.
+
+        :param user: the user's name
+        :raises ClusterStateError: the cluster is not secure
+        """
         self._users.remove(user)
 
     def allow(
@@ -511,11 +602,18 @@ class LocalCluster:
         group: str | None = None,
         transactional_id: str | None = None,
     ) -> None:
-        """Lets a user of a secure cluster do something, such as "read" or "write", from now on.
+        """Gives a user of a secure cluster permissions, and returns when all running brokers know them.
 
-        "orders-*" stands for all names that begin like this. Without a resource, it is about the cluster itself.
+        A name such as "orders-*" stands for all names that begin with "orders-". Without a topic, a group or a
+        transactional id, the permissions are for the cluster itself.
 
-        :raises ValueError: there is no such user, or no such operation for this resource
+        :param user: the user's name
+        :param operations: what the user may do with each of the resources, such as "read", "write" or "all"
+        :param topic: the name of a topic
+        :param group: the name of a group
+        :param transactional_id: a transactional id
+        :raises ValueError: there is no such user, no operation was given, or a resource has no such operation
+        :raises ClusterStateError: the cluster is not secure
         """
         self._users.allow(user, operations, topic, group, transactional_id)
 

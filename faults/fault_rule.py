@@ -50,14 +50,23 @@ class Selector:
     """The requests that a fault is aimed at. None matches everything. Counts hold for the whole cluster."""
 
     api: str | None = None
+    """The name of an API, such as "Produce"."""
     topic: str | None = None
+    """A topic that the request names, alone or among others."""
     partition: int | None = None
+    """The number of a partition that the request names, alone or among others."""
     group: str | None = None
+    """The group that the request names."""
     transactional_id: str | None = None
+    """The transactional id that the request names."""
     subject: str | None = None
+    """The subject of a request to the schema registry."""
     client: str | None = None
+    """The client id of the sender."""
     user: str | None = None
+    """The user that the sender has logged in as."""
     broker: int | None = None
+    """The id of the broker that receives the request."""
     nth: int = 1
     """The first matching request that is hit, counted from 1 since the fault was added."""
     times: int | None = 1
@@ -65,6 +74,7 @@ class Selector:
     rate: float = 1.0
     """The share of those requests that is hit, drawn from `seed`."""
     seed: int = 0
+    """The seed of the random choices for `rate`."""
 
     @property
     def is_for_registry(self) -> bool:
@@ -104,13 +114,15 @@ class Action:
     """What happens to a request that is hit."""
 
     kind: ActionKind
+    """The name of a method of `FaultTarget`, such as "lose_response"."""
     after_work: bool = False
-    """For `error`, `delay` and `hold`: the broker does what was asked, and the fault hits the response."""
+    """Whether the broker does what was asked, so that the fault hits only the response."""
     error: str | None = None
     """Kafka's name of the error. For the schema registry, an HTTP status or an error code."""
     whole_response: bool = False
     """The error is given for the response, not for its partitions."""
     seconds: float | None = None
+    """For `delay`, `late`, `throttle` and `kill`: their time in seconds."""
     record: str | None = None
     """For `bad_record`: its kind."""
 
@@ -168,7 +180,9 @@ class FaultRule:
     """
 
     selector: Selector
+    """The requests to hit."""
     action: Action
+    """What happens to them."""
 
     @property
     def fails_whole_response(self) -> bool:

@@ -37,19 +37,35 @@ class Assertions:
     core: KitCore
 
     def assert_exactly_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
-        """Asserts that each source has one result, and each result a source. Each side is a topic or a list.
+        """Asserts that each source has one result, and each result a source.
 
             klamm.assert_exactly_once("orders", "invoices", source=id_of, result=order_of)
 
         Sources with the same identity count as one.
 
-        :raises AssertionError: such as "order 7 has 2 invoices"
+        :param sources: what went into the program: a topic, its name, or a list of anything, such as records or rows
+        :param results: what came out of the program, in the same forms
+        :param identities: how sources and results are matched. `source` is a function that returns the identity of a
+            source, such as an order's id, and `result` one that returns the identity of a result's source. By default,
+            a record's identity is its JSON or text, and any other item is its own. `names` is what messages call the
+            two sides, such as `("orders", "rows")`.
+        :raises DeliveryError: a result is lost, doubled or unexpected, as in "order 7 has 2 invoices"; or there are no
+            sources, or the first records of their topic were deleted
+        :raises TypeError: a side is neither a topic nor a list, or there is no such argument
         """
         __tracebackhide__ = True
         self._check_counts(*self._sides(sources, results, None, identities), may_repeat=False)
 
     def assert_at_least_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
-        """Asserts the same as `assert_exactly_once`, except that a source may have several results."""
+        """Asserts the same as `assert_exactly_once`, except that a source may have several results.
+
+        :param sources: what went into the program: a topic, its name, or a list of anything, such as records or rows
+        :param results: what came out of the program, in the same forms
+        :param identities: `source`, `result` and `names`, as in `Kit.assert_exactly_once`
+        :raises DeliveryError: a result is lost or unexpected; or there are no sources, or the first records of their
+            topic were deleted
+        :raises TypeError: a side is neither a topic nor a list, or there is no such argument
+        """
         __tracebackhide__ = True
         self._check_counts(*self._sides(sources, results, None, identities), may_repeat=True)
 
@@ -61,13 +77,20 @@ class Assertions:
         by: Reader | None = None,
         **identities: Unpack[Identities],
     ) -> None:
-        """Asserts that the results are in the order of their sources. With one side only, its identities must rise.
+        """Asserts that the results are in the order of their sources.
 
-        `by` maps a result to a group, such as its key, and the order is checked within each group. Records of different
-        partitions are never compared, and a repeated result is compared only the first time. A missing result is
-        not out of order, so also call `assert_at_least_once`.
+        Records of different partitions are never compared, and a repeated result is compared only the first time. A
+        missing result is not out of order, so also call `assert_at_least_once`.
 
-        :raises AssertionError: such as "invoice 3 came after invoice 5"
+        :param sources: what went into the program: a topic, its name, or a list of anything, such as records or rows
+        :param results: what came out of the program, in the same forms. Without it, the identities of `sources` must
+            rise.
+        :param by: a function that maps a result to a group, such as its key. The order is then checked within each
+            group.
+        :param identities: `source`, `result` and `names`, as in `Kit.assert_exactly_once`
+        :raises DeliveryError: the order is wrong, as in "invoice 3 came after invoice 5", or there is nothing to
+            compare
+        :raises TypeError: a side is neither a topic nor a list, or there is no such argument
         """
         __tracebackhide__ = True
         if results is not None:

@@ -40,7 +40,11 @@ class Bucket(Generic[Added]):
         return self._add(FaultRule(Selector(api=BUCKET, times=None), Action(kind="lose_request")))
 
     def slow(self, seconds: float) -> Added:
-        """Delays every call to the bucket."""
+        """Delays every call to the bucket.
+
+        :param seconds: how long each call waits
+        :raises ValueError: `seconds` is negative
+        """
         __tracebackhide__ = True
         return self._add(FaultRule(Selector(api=BUCKET, times=None), Action(kind="delay", seconds=seconds)))
 
@@ -48,6 +52,8 @@ class Bucket(Generic[Added]):
         """Flips a bit in whatever is read from the topic's objects, so that consumers get CORRUPT_MESSAGE.
 
         The test fails if nothing is read from them: call `move_to_bucket` first.
+
+        :param topic: the topic's name
         """
         __tracebackhide__ = True
         return self._add(FaultRule(Selector(api=BUCKET, topic=topic, times=None), Action(kind="error")))

@@ -51,7 +51,9 @@ class KlammContainer(DockerContainer):
     def __init__(self, image: str = "klamm", *, registry: bool = False, **options: Any) -> None:
         """Declares the container without starting it.
 
-        `registry` adds a schema registry. `options` are those of every DockerContainer, such as `network`.
+        :param image: the name of Klamm's image, with its tag if it needs one
+        :param registry: whether to run a schema registry beside the node
+        :param options: the arguments of every DockerContainer, such as `network`
         """
         super().__init__(image, **options)
         self.with_exposed_ports(KAFKA_PORT, GRPC_PORT, HTTP_PORT)
@@ -101,11 +103,11 @@ class KlammContainer(DockerContainer):
         return self.kafka_bootstrap_servers
 
     def start(self, timeout: float = 60) -> KlammContainer:
-        """Returns when clients can use the node, and its registry if it has one.
+        """Starts the container, and returns when clients can use the node, and its registry if it has one.
 
-        :param timeout: in seconds
+        :param timeout: how long to wait for that, in seconds
         :raises RuntimeError: the node ended; the message has its log
-        :raises TimeoutError: it takes too long
+        :raises TimeoutError: the node was not ready in time
         """
         self.with_env("KLAMM_CONTAINER_ID", uuid.uuid4().hex)
         super().start()

@@ -20,6 +20,11 @@ class DeliveryError(AssertionError):
     __module__ = "klamm.testing"  # shorter in reports
 
     def __init__(self, message: str, *kinds: str) -> None:
+        """Creates the error.
+
+        :param message: the text to report
+        :param kinds: what is wrong with the results: any of "lost", "doubled", "unexpected" and "unordered"
+        """
         super().__init__(message)
         self.kinds = frozenset(kinds)
         """What is wrong with the results: "lost", "doubled", "unexpected" or "unordered"."""

@@ -45,17 +45,19 @@ class FaultTarget(Generic[Added]):
         return self._selector.as_code()
 
     def error(self, name: str | int, *, after_work: bool = False, whole_response: bool = False) -> Added:
-        """Responds with the error that has this name in Kafka, such as "NOT_LEADER_OR_FOLLOWER", and does nothing else.
-
-        With `after_work`, the broker does what was asked, and still responds with the error. It is for the selected
-        partitions; the others are served. With `whole_response` it is for the whole request, as errors about a group
-        or a producer always are.
+        """Responds with an error, instead of doing what was asked.
 
         A client that is too old for the error gets what Kafka would send it, such as INVALID_PRODUCER_EPOCH for
-        PRODUCER_FENCED; if there is no such error, the fault passes over it. With acks=0 the connection closes. After
-        an error that an idempotent producer retries, its later batches get it too, until it sends the first again.
+        PRODUCER_FENCED. If there is no such error, the fault skips the request. With acks=0, the connection closes.
+        After an error that an idempotent producer retries, its later batches get it too, until it sends the first
+        again.
 
-        For the schema registry, give an HTTP status such as 503, or one of its error codes such as 40901.
+        :param name: Kafka's name of the error, such as "NOT_LEADER_OR_FOLLOWER". For the schema registry, give an HTTP
+            status such as 503, or one of its error codes such as 40901.
+        :param after_work: whether the broker does what was asked, and still responds with the error
+        :param whole_response: whether the whole request gets the error, as it always does with errors about a group or
+            a producer. Otherwise only the selected partitions get it, and the others are served.
+        :raises ValueError: no API was selected, or Kafka never gives this error for it
         """
         __tracebackhide__ = True
         error: Any = str(name) if self._selector.is_for_registry else name  # for brokers, a number is refused
@@ -74,30 +76,50 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="no_response"))
 
     def delay(self, seconds: float, *, after_work: bool = False) -> Added:
-        """Waits before the work, which is done even if the client has left by then; or before the response."""
+        """Delays the request. The work is done even if the client has disconnected by then.
+
+        :param seconds: how long to wait
+        :param after_work: whether to do the work at once, and delay only the response
+        :raises ValueError: `seconds` is negative
+        """
         __tracebackhide__ = True
         return self._aim(Action(kind="delay", seconds=seconds, after_work=after_work))
 
     def late(self, seconds: float = 0.5) -> Added:
-        """Closes the connection at once, and does the work this much later: after the client's next attempt."""
+        """Closes the connection at once, and does the work later, so that the client's next attempt can overtake it.
+
+        :param seconds: how long to wait before the work
+        :raises ValueError: `seconds` is negative
+        """
         __tracebackhide__ = True
         return self._aim(Action(kind="late", seconds=seconds))
 
     def throttle(self, seconds: float) -> Added:
-        """Responds with this throttle time, and pauses the connection for that long, as a quota does."""
+        """Responds with a throttle time, and pauses the connection for that long, as a quota does.
+
+        :param seconds: the throttle time
+        :raises ValueError: `seconds` is negative, or the requests are for the schema registry
+        """
         __tracebackhide__ = True
         return self._aim(Action(kind="throttle", seconds=seconds))
 
     def hold(self, *, after_work: bool = False) -> Added:
-        """Holds the request, or with `after_work` its response, like a breakpoint, until `release()` or `drop()`."""
+        """Holds the request, like a breakpoint, until `release()` or `drop()`.
+
+        :param after_work: whether to do the work at once, and hold only the response
+        """
         return self._aim(Action(kind="hold", after_work=after_work))
 
     def kill(
         self, program: Program | AsyncProgram | None = None, *, after_work: bool = False, seconds: float | None = None
     ) -> Added:
-        """Kills a program of `klamm.run`, by default the sender, and loses the request or its response.
+        """Kills a program of `klamm.run`, and loses the request. The program is restarted as after a crash.
 
-        With `seconds`, the program runs on for this long while the request is held. It is restarted as after a crash.
+        :param program: the program to kill; by default, the sender of the request
+        :param after_work: whether to do the work first, so that only the response is lost
+        :param seconds: how long the program keeps running while the request is held; by default, it is killed at once
+        :raises TypeError: `program` was not returned by `klamm.run`
+        :raises ValueError: `seconds` is negative
         """
         __tracebackhide__ = True
         self.is_used = True
@@ -134,7 +156,10 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="move_leader"))
 
     def kill_broker(self, *, after_work: bool = False) -> Added:
-        """Kills the broker that has the request, and starts it again."""
+        """Kills the broker that has the request, and starts it again.
+
+        :param after_work: whether the broker does the work first, so that only the response is lost
+        """
         return self._aim(Action(kind="kill_broker", after_work=after_work))
 
     def lose_broker(self) -> Added:
@@ -145,7 +170,11 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="lose_broker"))
 
     def bad_record(self, kind: BadValue = "malformed") -> Added:
-        """Writes a bad record ahead of those of a Produce request. For seeded records, see `Kit.bad_record`."""
+        """Writes a bad record ahead of those of a Produce request. For seeded records, see `Kit.bad_record`.
+
+        :param kind: the record's value: "malformed", "null", "empty" or "no_fields" (`{}`)
+        :raises ValueError: the selected API is not Produce, or there is no such kind
+        """
         __tracebackhide__ = True
         self.is_used = True
         if self._selector.api != "Produce" or kind not in VALUES:

@@ -50,26 +50,35 @@ class Group:
         return f"<Group {self.name}>"
 
     def members(self) -> list[MemberDescription]:
-        """Returns the members, each with its `client_id` and its `assignment`."""
+        """Returns the members, each with its `client_id` and its `assignment`.
+
+        :raises WaitTimeoutError: the group's coordinator did not answer within 30 seconds
+        """
         group = wait_for(self._described, f"the coordinator of group {self.name!r}")
         return list(group.members) if group else []
 
     def committed(self) -> dict[TopicPartition, int]:
-        """Returns the committed offsets, such as `{("orders", 0): 17}`."""
+        """Returns the committed offsets, such as `{("orders", 0): 17}`.
+
+        :raises WaitTimeoutError: the group's coordinator did not answer within 30 seconds
+        """
         return wait_for(self._committed, f"the coordinator of group {self.name!r}")
 
     def wait_caught_up(
         self, *topics: str, partitions: Collection[int] | None = None, timeout_s: float = WAIT_SECONDS_MAX
     ) -> None:
-        """Waits until the group has committed every record of `topics`; by default of all topics that it reads.
+        """Waits until the group has committed every record of its topics.
 
         Markers at the end of a log need no commit, nor do aborted records if the consumers skip them. While a
         transaction is open there, the group is not caught up.
 
-        Name the topics if the program also subscribes to one in which it never commits, such as a changelog.
-        `partitions` is for consumers that use `assign()` and read only some.
-
-        :raises WaitTimeoutError: names the partitions that are behind, and the state of the group
+        :param topics: the names of the topics; by default, all that the group reads. Name them if the program also
+            subscribes to a topic in which it never commits, such as a changelog.
+        :param partitions: the numbers of the partitions, for consumers that use `assign()` and read only some
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: the group is still behind; the message names the partitions, and the group's state
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        :raises TypeError: one of the `topics` is not a name
         """
         __tracebackhide__ = True
         if not all(isinstance(topic, str) for topic in topics):
@@ -110,10 +119,12 @@ class Group:
     def wait_stable(
         self, members: int | None = None, *, timeout_s: float = WAIT_SECONDS_MAX
     ) -> list[MemberDescription]:
-        """Waits until no rebalance is going on and the group has `members` members; by default any number but 0.
-        Returns them.
+        """Waits until the group has its members and no rebalance is going on. Returns the members.
 
-        :raises WaitTimeoutError: names the state and the members
+        :param members: the exact number of members to wait for; by default, any number but 0
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: the group did not settle; the message names its state and its members
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
         """
         __tracebackhide__ = True
 
@@ -137,7 +148,11 @@ class Group:
         return stable_members
 
     def coordinator(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
-        """Returns the broker that coordinates the group. If that one is down, it waits for the next."""
+        """Returns the id of the broker that coordinates the group. If that broker is down, it waits for the next one.
+
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: no running broker became the coordinator in time
+        """
         __tracebackhide__ = True
         cluster = self._client.cluster
 
@@ -151,7 +166,11 @@ class Group:
     def move_coordinator(self, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Lets another broker coordinate the group, as in a rolling restart, and returns its id. The members stay.
 
-        :raises ValueError: there is no other broker that can
+        :param to: the id of the new coordinator; by default, the next running broker that has a replica of the group's
+            state
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises ValueError: broker `to` has no replica of the group's state, or no other running broker has one
+        :raises WaitTimeoutError: the broker did not take over in time
         """
         __tracebackhide__ = True
         self.coordinator(timeout_s=timeout_s)  # creates the topic of offsets
@@ -179,7 +198,9 @@ class Group:
         its next heartbeat; `wait_stable` waits for the end. With a cooperative assignor of the classic protocol, they
         join again and keep their partitions.
 
+        :param timeout_s: how long to wait for the group's coordinator, in seconds
         :raises ClusterStateError: the group has no members, or is a share group
+        :raises WaitTimeoutError: the coordinator did not answer in time
         """
         __tracebackhide__ = True
         group = wait_for(self._described, f"the coordinator of group {self.name!r}", timeout_s)
@@ -188,10 +209,14 @@ class Group:
         self._disturb("group_rebalance", None, timeout_s)
 
     def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
-        """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
-        their next heartbeat or commit: they lose their partitions, and join again.
+        """Removes members from the group, as if their sessions had ended.
 
+        They find out with their next heartbeat or commit, lose their partitions, and join again.
+
+        :param client: the client id of the members to remove; by default, all are removed
+        :param timeout_s: how long to wait for the group's coordinator, in seconds
         :raises ClusterStateError: there is no such member
+        :raises WaitTimeoutError: the coordinator did not answer in time
         """
         __tracebackhide__ = True
         clients = self._disturb("group_evict", client, timeout_s)

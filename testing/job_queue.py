@@ -66,17 +66,31 @@ class Queue:
         return f"<Queue {self.name}>"
 
     def members(self) -> list[MemberDescription]:
-        """Returns the workers, each with its `client_id` and its `assignment`."""
+        """Returns the workers, each with its `client_id` and its `assignment`.
+
+        :raises WaitTimeoutError: the queue's coordinator did not answer within 30 seconds
+        """
         return self._group.members()
 
     def progress(self) -> dict[TopicPartition, ShareOffsets]:
-        """Returns the `lag` of each partition, and how many jobs are `waiting`, `in_work` and `paused`."""
+        """Returns the `lag` of each partition, and how many jobs are `waiting`, `in_work` and `paused`.
+
+        :raises WaitTimeoutError: the queue's coordinator did not answer within 30 seconds
+        """
         return wait_for(lambda: self._look()[1], f"the coordinator of queue {self.name!r}")
 
     def send(
         self, value: Any, *, delay: float | timedelta | None = None, key: Any = None, headers: Headers | None = None
     ) -> None:
-        """Writes a job to the queue's first topic, encoded as by `Topic.seed`. `delay` is seconds or a timedelta."""
+        """Writes a job to the queue's topic; if it has several, to the first in alphabetical order.
+
+        :param value: the job, which is encoded as in `Topic.seed`
+        :param delay: how long it takes until the job is due, in seconds or as a timedelta
+        :param key: the job's key, which is encoded like the value
+        :param headers: a dict, or pairs of a name and a value
+        :raises KafkaError: the delay is not valid, or the cluster has refused the job
+        :raises TypeError: something cannot be encoded
+        """
         __tracebackhide__ = True
         topic = min(self.progress()).topic
         [seed] = seeds([value], key=key, headers=headers, partition=None, timestamp=None)
@@ -86,7 +100,10 @@ class Queue:
         self._client.write(topic, [seed], aborted=False, timeout_s=WAIT_SECONDS_MAX)
 
     def scheduled(self) -> int:
-        """Returns how many jobs are not due yet. One that is just being moved can count twice."""
+        """Returns how many jobs are not due yet. One that is just being moved can count twice.
+
+        :raises WaitTimeoutError: a broker did not answer within 30 seconds
+        """
 
         def look() -> int | NotYet:
             count = self._client.admin.count_scheduled({partition.topic for partition in self._look()[1]})
@@ -97,9 +114,10 @@ class Queue:
     def wait_drained(self, *, scheduled: int = 0, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Waits until every job is accepted or archived, and all dead letters are written.
 
-        `scheduled` is the number of jobs that must be left because they are not due yet.
-
-        :raises WaitTimeoutError: says which jobs are left, and why
+        :param scheduled: the exact number of jobs that must be left because they are not due yet
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: jobs are left; the message says which, and why
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
         """
         __tracebackhide__ = True
 
@@ -121,7 +139,13 @@ class Queue:
         self._client.waits.wait_for(look, f"queue {self.name!r} to be drained", timeout_s)
 
     def wait_members(self, count: int = 1, *, timeout_s: float = WAIT_SECONDS_MAX) -> list[MemberDescription]:
-        """Waits until the queue has exactly this many workers, and returns them."""
+        """Waits until the queue has a certain number of workers, and returns them.
+
+        :param count: the exact number of workers to wait for
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: the number is still different; the message names the workers
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        """
         __tracebackhide__ = True
 
         def look() -> list[MemberDescription] | NotYet:
@@ -148,10 +172,14 @@ class Queue:
         return [letters[place] for place in sorted(letters)]
 
     def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
-        """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
-        their next heartbeat, and join again.
+        """Removes workers from the queue, as if their sessions had ended.
 
-        :raises ClusterStateError: there is no such member
+        They find out with their next heartbeat, and join again.
+
+        :param client: the client id of the workers to remove; by default, all are removed
+        :param timeout_s: how long to wait for the queue's coordinator, in seconds
+        :raises ClusterStateError: there is no such worker
+        :raises WaitTimeoutError: the coordinator did not answer in time
         """
         __tracebackhide__ = True
         self._group.evict(client=client, timeout_s=timeout_s)
@@ -160,6 +188,11 @@ class Queue:
         """Lets another broker coordinate the queue, like `Group.move_coordinator`.
 
         The coordinator stores which jobs are done.
+
+        :param to: the id of the new coordinator, as in `Group.move_coordinator`
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises ValueError: broker `to` has no replica of the queue's state, or no other running broker has one
+        :raises WaitTimeoutError: the broker did not take over in time
         """
         __tracebackhide__ = True
         return self._group.move_coordinator(to=to, timeout_s=timeout_s)

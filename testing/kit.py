@@ -75,11 +75,18 @@ class Kit(Assertions):
         bucket: bool | str = False,
         spare: bool = True,
     ) -> None:
-        """Creates a kit. Without a `cluster`, the kit has one of its own, which `with` starts and removes.
+        """Creates a kit.
 
-        `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and permissions.
-        With `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`, no further
-        cluster is started ahead for a next test.
+        :param cluster: the cluster to use, which the caller starts and closes. Without one, the kit creates its own
+            from the other arguments, and `with` starts and removes it.
+        :param brokers: the number of brokers
+        :param controllers: the number of controllers
+        :param settings: any settings of docs/reference/configuration.md, by name
+        :param secure: whether clients need TLS, a login and permissions
+        :param bucket: the URL of a bucket for tiered topics and restores, or True for a temporary folder
+        :param spare: whether to start a spare cluster in the background, so that the next test need not wait for one
+        :raises ValueError: an argument is not valid
+        :raises DeployError: nodes cannot run on this operating system, or a setting does not suit a local cluster
         """
         self.cluster: LocalCluster = cluster or LocalCluster(
             brokers,
@@ -100,11 +107,12 @@ class Kit(Assertions):
 
     @classmethod
     def attach(cls, folder: str | Path | None = None) -> Self:
-        """Returns a kit for the cluster that `klamm up --testing` has started in this folder. The default is
-        $KLAMM_FOLDER, which `klamm run` sets, or else .klamm.
+        """Returns a kit for a cluster that `klamm up --testing` has started.
 
-        `close`, or the end of a `with` block, removes the faults of this kit. The cluster goes on, with its records.
+        `close`, or the end of a `with` block, removes the faults of this kit. The cluster keeps running, with its
+        records.
 
+        :param folder: the cluster's folder. The default is $KLAMM_FOLDER, which `klamm run` sets, or else .klamm.
         :raises ClusterStateError: the folder has no test cluster, or it is not running
         """
         __tracebackhide__ = True
@@ -143,7 +151,10 @@ class Kit(Assertions):
     # --- the cluster ---------------------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Starts the kit's own cluster, and waits until it is ready."""
+        """Starts the kit's own cluster, and waits until it is ready.
+
+        :raises DeployError: the cluster did not get ready, or the kit was closed
+        """
         self.core.start()
         return self
 
@@ -176,9 +187,14 @@ class Kit(Assertions):
         return self.core.registry_address
 
     def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
-        """Returns what a client needs to connect, with the names of its library: "confluent-kafka", "kafka-python",
-        "aiokafka", "java" or "klamm"; and "schema-registry" for the SchemaRegistryClient of confluent-kafka. `user`
-        and `mechanism` matter in a secure cluster.
+        """Returns the settings that a client needs to connect, under the names that its library uses.
+
+        :param client: the library: "confluent-kafka", "kafka-python", "aiokafka", "java" or "klamm", or
+            "schema-registry" for the SchemaRegistryClient of confluent-kafka
+        :param user: the user to log in as; only a secure cluster uses it
+        :param mechanism: "SCRAM-SHA-512", "SCRAM-SHA-256" or "PLAIN"; only a secure cluster uses it
+        :raises ValueError: there is no such client, user or mechanism
+        :raises DeployError: the client needs the schema registry, which is not installed or did not start
         """
         if client == REGISTRY_CLIENT:
             self.core.client.registry.start()
@@ -191,6 +207,7 @@ class Kit(Assertions):
     def heal(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Removes all faults, brings all nodes back, and waits until all replicas are in sync. Records stay.
 
+        :param timeout_s: how long to wait for the cluster to be healthy once its nodes run, in seconds
         :raises DeployError: the cluster does not get healthy
         """
         __tracebackhide__ = True
@@ -200,11 +217,14 @@ class Kit(Assertions):
     def restore_from_bucket(self, *, back_up: bool = True, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Kills all nodes, deletes their disks, and restores the cluster from its bucket at the same addresses.
 
-        The bucket first gets all that is committed. With `back_up=False` it does not, so the last seconds are lost as
-        in a real disaster. Open transactions are aborted, and the cluster gets a new id: start new clients afterwards.
-        New records continue at the restored ends, so they take the offsets of lost ones.
+        Open transactions are aborted, and the cluster gets a new id, so start new clients afterwards. New records
+        continue at the restored ends, so they take the offsets of lost ones.
 
+        :param back_up: whether to copy all committed records to the bucket first. Without that, the last seconds are
+            lost, as in a real disaster.
+        :param timeout_s: how long to wait for that copy, in seconds
         :raises ClusterStateError: the cluster has no bucket, or the restore has failed
+        :raises WaitTimeoutError: the copy was not finished in time
         """
         __tracebackhide__ = True
         bucket_url(self.cluster)
@@ -238,11 +258,15 @@ class Kit(Assertions):
         replicas: int | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> Topic:
-        """Returns a topic, and creates it if it is missing. One that exists gets further `partitions` and `settings`.
+        """Returns a topic, and creates it if it is missing.
 
-        A new one has one partition by default.
-
-        :raises ValueError: it exists with more partitions, or other replicas
+        :param name: the topic's name
+        :param partitions: the number of partitions. An existing topic grows to this number. A new one gets the
+            cluster's `num.partitions` by default, which is 1.
+        :param replicas: the number of replicas of each partition; by default, the cluster decides
+        :param settings: settings of the topic, such as `{"retention.ms": 1000}`. An existing topic gets them too.
+        :raises ValueError: a number is less than 1, or the topic exists with more partitions or another number of
+            replicas
         :raises KafkaError: the name or a setting is not valid
         """
         __tracebackhide__ = True
@@ -253,7 +277,11 @@ class Kit(Assertions):
         return Topic(self.core.client, name)
 
     def group(self, name: str) -> Group:
-        """Returns a consumer group, which need not exist yet."""
+        """Returns a consumer group, which need not exist yet.
+
+        :param name: the `group.id` of its consumers
+        :raises ValueError: the name is empty
+        """
         return Group(self.core.client, name)
 
     def queue(
@@ -265,13 +293,17 @@ class Kit(Assertions):
         backoff_s: float | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> Queue:
-        """Returns a queue, and sets it up as `Admin.ensure_queue` does, but without a pause between attempts.
+        """Returns a queue, and sets it up as `Admin.ensure_queue` does, but by default without a pause between
+        attempts.
 
-        Missing `topics` are created; the default is `name`. `attempts` is the most deliveries of a job, `lock_s` how
-        long a worker may hold one (at least 1), and `backoff_s` the first pause after a failure. `settings` are any
-        others of a group.
-
+        :param name: the name of the share group, which is the `group_id` of its workers
+        :param topics: the names of the topics with its jobs; by default, `name`. Missing topics are created.
+        :param attempts: how often a job is delivered at most
+        :param lock_s: how long a worker may hold a job, in seconds; at least 1
+        :param backoff_s: the pause after a job's first failure, in seconds
+        :param settings: any other settings of the group, by name
         :raises KafkaError: a setting is not valid, or the group is of another type
+        :raises ValueError: one of the `topics` is not a name
         """
         __tracebackhide__ = True
         seconds = {LOCK: lock_s, BACKOFF: backoff_s}
@@ -285,20 +317,32 @@ class Kit(Assertions):
             raise error.with_traceback(None) from None
 
     def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `condition` until its result is true, and returns the result. The condition may be async.
+        """Calls `condition` until its result is true, and returns the result.
 
         Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
 
-        :raises WaitTimeoutError: this took too long; the message has the last result
+        :param condition: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the result was never true; the message has the last one
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        :raises TypeError: the condition is async, and this thread runs an event loop, which the call would block
         """
         __tracebackhide__ = True
         return self.core.waits.wait_until(condition, timeout_s, what)
 
     def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
+        """Calls `check` until none of its assertions fails, and returns its result.
 
-        :raises WaitTimeoutError: this took too long; the message has the last failed assertion
-        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
+        :param check: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the check never passed; the message has the last failed assertion
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`; or
+            it is async, and this thread runs an event loop
         """
         __tracebackhide__ = True
         return self.core.waits.eventually(check, timeout_s, what)
@@ -313,25 +357,32 @@ class Kit(Assertions):
         env: Mapping[str, object] | None = None,
         cwd: str | os.PathLike[str] | None = None,
     ) -> Program:
-        """Starts a program with `environment()` and `env` added to its variables. It ends with the test.
+        """Starts a program that is pointed at the cluster. It ends with the test.
 
-        `command` is a list, or a text that is split as a shell would. "python" is the Python of the test.
+        With `restart`, the program's group sessions end with each crash, but its transaction stays open for a while, as
+        docs/testing/time.md describes. Three crashes in a row with no fault between them end the test's waits with its
+        last output. Without `restart`, the first crash does so, unless the test takes the exit code with `wait`.
 
-        With `restart`, it is started again when it crashes, and the explorer may kill it. Its group sessions end with
-        each crash, but its transaction stays open for a while, as docs/testing/time.md describes. Three crashes in a
-        row with no fault between them end the test's waits with its last output. Without `restart` the first does,
-        unless the test takes the exit code with `wait`.
-
+        :param command: a list of words, or a text that is split as a shell would split it. "python" is the Python of
+            the test.
+        :param restart: whether the program is started again when it crashes, so that the explorer may kill it
+        :param env: environment variables to add to those of the test and of `environment()`
+        :param cwd: the program's working folder; by default, that of the test
         :raises ProgramError: there is no such command or folder
+        :raises ValueError: the command is empty
         """
         __tracebackhide__ = True
         return self.core.programs.run(command, restart=restart, env=env, cwd=cwd)
 
     def bad_record(self, topic: str | None, kind: BadRecordKind = "malformed") -> None:
-        """Puts a bad record ahead of those that are next seeded into the topic (None: into any).
+        """Puts a bad record ahead of the next records that are seeded into a topic.
 
-        "malformed", "null", "empty" and "no_fields" (`{}`) are hidden from `records`. "duplicate" and "aborted" are
-        copies of the first record. The test fails if nothing is seeded there afterwards.
+        The test fails if nothing is seeded there afterwards.
+
+        :param topic: the topic's name, or None for the next topic that is seeded
+        :param kind: "malformed", "null", "empty" or "no_fields" (`{}`) for a record with such a value, which
+            `Topic.records` hides; or "duplicate" or "aborted" for a copy of the first seeded record
+        :raises ValueError: there is no such kind
         """
         __tracebackhide__ = True
         self.core.client.bad_records.waiting.append(BadRecord(topic, kind))
@@ -350,19 +401,22 @@ class Kit(Assertions):
     ) -> FaultTarget[Fault]:
         """Selects requests for a fault, which a method of the result adds: `klamm.on("Produce").lose_response()`.
 
-        `api` is Kafka's name; without it, requests of all APIs match. From the `nth` matching request on, `times`
-        requests are hit (None: all), each with the probability `rate`, drawn from `seed`. See docs/testing/faults.md.
+        See docs/testing/faults.md. A fault hits only requests to brokers, unless `api` or `subject` selects those to
+        the schema registry, as docs/testing/schemas.md describes.
 
-        The filters are `topic`, `partition`, `group`, `transactional_id`, `client` (the client id), `user` and
-        `broker`. A request matches a topic or partition if it is about it, alone or among others.
+        A fault after the work skips a write that the broker itself has refused for the moment, for example because the
+        topic is still being created, unless it has `times=None`.
 
-        For the schema registry, `api` is a name such as "RegisterSchema", and `subject` is a further filter. See
-        docs/testing/schemas.md. A fault with neither is only for brokers.
-
-        A fault after the work passes over a write that the broker itself has refused for the moment, for example
-        because the topic is still being created, unless it has `times=None`.
-
+        :param api: Kafka's name of the API, such as "Produce", or one of the schema registry, such as "RegisterSchema".
+            Without it, requests of all APIs match.
+        :param nth: the first matching request to hit, counted from 1
+        :param times: how many requests to hit, or None for all
+        :param rate: the probability that a matching request is hit; above 0 and at most 1
+        :param seed: the seed of the random choices for `rate`
+        :param filters: `topic`, `partition`, `group`, `transactional_id`, `subject`, `client` (the client id), `user`
+            and `broker` (its id). A request matches a topic or partition if it names it, alone or among others.
         :raises ValueError: no request could match
+        :raises TypeError: there is no such filter
         """
         __tracebackhide__ = True
         check_filters(filters)
@@ -370,12 +424,22 @@ class Kit(Assertions):
         return self.core.faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
-        """Adds a fault that is given as a value, instead of through `on`. `program` is that of `kill`."""
+        """Adds a fault that is given as a value, instead of through `on`.
+
+        :param rule: the requests to hit, and what happens to them
+        :param program: the program that the action `kill` kills; by default, the sender of the request
+        :raises ValueError: the fault could never fire, or Kafka never behaves that way
+        """
         __tracebackhide__ = True
         return self.core.faults.add(rule, program)
 
     def slow_broker(self, broker: int, seconds: float) -> Fault:
-        """Delays every request of clients to this broker, until the fault is removed. This causes no failover."""
+        """Delays every request of clients to a broker, until the fault is removed. This causes no failover.
+
+        :param broker: the broker's id
+        :param seconds: how long each request waits
+        :raises ValueError: there is no such broker, or `seconds` is negative
+        """
         __tracebackhide__ = True
         return self.add_fault(slow_broker(broker, seconds))
 
@@ -393,11 +457,14 @@ class Kit(Assertions):
         return self.core.faults.unfired()
 
     def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
-        """Returns the requests that clients have sent in this test, oldest first. The filters are those of `on`.
+        """Returns the requests that clients have sent in this test, oldest first.
 
         The newest 50,000 are kept, and beside them the newest 5,000 empty fetches and heartbeats.
 
+        :param api: the name of an API, as in `Kit.on`; by default, all
+        :param filters: the filters of `Kit.on`
         :raises ValueError: no request could match
+        :raises TypeError: there is no such filter
         """
         __tracebackhide__ = True
         return self.cluster.control.requests(api, **filters)
@@ -406,6 +473,11 @@ class Kit(Assertions):
         """Returns the last requests as a table, without those that only keep a client connected.
 
         Equal requests in a row share a line. The first requests that a fault has hit are shown however old they are.
+
+        :param last: how many of the most recent lines to show
+        :param filters: the filters of `Kit.on`
+        :raises ValueError: no request could match
+        :raises TypeError: there is no such filter
         """
         return timeline(self.requests(**filters), last)
 
@@ -475,10 +547,7 @@ class AsyncKit(Twin[Kit]):
         seed: int = 0,
         **filters: Unpack[RequestFilter],
     ) -> FaultTarget[AsyncFault]:
-        """Selects requests for a fault, like `Kit.on`.
-
-        The fault is in force when it is returned; its waits are awaited.
-        """
+        """Selects requests for a fault whose waits are awaited, like `Kit.on`."""
         __tracebackhide__ = True
         check_filters(filters)
         selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
@@ -508,7 +577,13 @@ class AsyncKit(Twin[Kit]):
         replicas: int | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> AsyncTopic:
-        """Returns a topic, like `Kit.topic`. Await the result, or one of its methods."""
+        """Returns a topic, like `Kit.topic`. Await the result, or one of its methods.
+
+        :param name: the topic's name
+        :param partitions: the number of partitions, as in `Kit.topic`
+        :param replicas: the number of replicas of each partition, as in `Kit.topic`
+        :param settings: settings of the topic, as in `Kit.topic`
+        """
         is_change = partitions is not None or replicas is not None or settings is not None
         note_use = expect_await("topic") if is_change else lambda: None
 
@@ -541,12 +616,29 @@ class AsyncKit(Twin[Kit]):
 
     @must_await
     async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Waits until the condition is true, like `Kit.wait_until`. The condition runs in the calling task."""
+        """Waits until the condition is true, like `Kit.wait_until`. The condition runs in the calling task.
+
+        :param condition: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the result was never true; the message has the last one
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        """
         __tracebackhide__ = True
         return await self._kit.core.waits.async_wait_until(condition, timeout_s, what)
 
     @must_await
     async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Waits until the check passes, like `Kit.eventually`. The check runs in the calling task."""
+        """Waits until the check passes, like `Kit.eventually`. The check runs in the calling task.
+
+        :param check: a function without arguments, which may be async
+        :param timeout_s: how long to wait, in seconds
+        :param what: what the test is waiting for, for the message of a timeout; by default, where the function is
+            defined
+        :raises WaitTimeoutError: the check never passed; the message has the last failed assertion
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
+        """
         __tracebackhide__ = True
         return await self._kit.core.waits.async_eventually(check, timeout_s, what)

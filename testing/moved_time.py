@@ -47,18 +47,26 @@ class MovedTime:
         days: float = 0,
         timeout_s: float = WAIT_SECONDS_MAX,
     ) -> None:
-        """Makes what exists now older, and returns when all replicas that run show the effects. Advances add up.
+        """Makes everything that exists now older, and returns when all running replicas show the effects.
 
         Sessions end for members whose connection is closed, or whose requests a fault holds; healthy members stay.
         Transactions time out, retention deletes, compaction runs, and offsets, transactional ids and producer ids
-        expire. Locks and pauses of share groups end, and delayed records become due. What is written afterwards has
-        its real age. The timers in clients do not move.
+        expire. Locks and pauses of share groups end, and delayed records become due. What is written afterwards has its
+        real age. The timers in clients do not move. Several advances add up.
 
         Just after a group's coordinator has changed, it waits for the members' next heartbeats, and for up to 7 s if
         one is dead.
 
-        :raises ValueError: the duration is not positive
-        :raises WaitTimeoutError: says what is not finished
+        :param duration: how far to move the time. The next four arguments are added to it.
+        :param seconds: a number of seconds
+        :param minutes: a number of minutes
+        :param hours: a number of hours
+        :param days: a number of days
+        :param timeout_s: how long to wait for each step, in seconds of real time
+        :raises ValueError: the total is not positive
+        :raises TypeError: `duration` is not a timedelta, or an amount is not a finite number
+        :raises ClusterStateError: no broker is running
+        :raises WaitTimeoutError: the brokers did not finish in time; the message says what is left
         """
         __tracebackhide__ = True
         duration_ms = duration_ms_of(duration, seconds=seconds, minutes=minutes, hours=hours, days=days)
@@ -74,7 +82,9 @@ class MovedTime:
         """Removes the group members and aborts the transactions of clients whose connections are closed, as after a
         program was killed. Nothing else gets older.
 
-        :raises WaitTimeoutError: says what is not finished
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises ClusterStateError: no broker is running
+        :raises WaitTimeoutError: the brokers did not finish in time; the message says what is left
         """
         __tracebackhide__ = True
         looks, absent = self._look(timeout_s)

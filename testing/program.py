@@ -127,13 +127,17 @@ class Program:
                 self._spawn()
 
     def kill(self) -> None:
-        """Kills it with SIGKILL, and ends its sessions as after a crash. It stays down until `start`."""
+        """Kills it with SIGKILL, and ends its sessions as after a crash. It stays down until `start`.
+
+        :raises ProgramError: it cannot be killed, for example because it runs as another user
+        """
         if not self._end(signal.SIGKILL, WAIT_SECONDS_MAX):
             raise ProgramError(f"`{self.name}` cannot be killed; does it run as another user?")
 
     def stop(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int | None:
         """Sends SIGTERM to it and its children, waits for all, and returns its exit code. It stays down until `start`.
 
+        :param timeout_s: how long the processes may take to end, in seconds
         :raises WaitTimeoutError: it did not end in time, and was killed
         """
         if not self._end(signal.SIGTERM, timeout_s):
@@ -144,14 +148,18 @@ class Program:
         return self.exit_code
 
     def restart(self) -> None:
-        """Kills it, and starts it again."""
+        """Kills it, and starts it again.
+
+        :raises ProgramError: it cannot be killed or started
+        """
         self.kill()
         self.start()
 
     def wait(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Waits until it has ended and is not started again, and returns its exit code.
 
-        :raises ProgramError: it is in a crash loop
+        :param timeout_s: how long to wait, in seconds
+        :raises ProgramError: it is in a crash loop, or another program has crashed and is not started again
         :raises WaitTimeoutError: it still runs
         """
         __tracebackhide__ = True
@@ -167,7 +175,10 @@ class Program:
     def wait_for_output(self, text: str, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Waits until `output` contains the text.
 
-        :raises WaitTimeoutError: shows the last output
+        :param text: the text to look for, also in what the program has written before this call
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: the text did not appear; the message shows the last output
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
         """
         __tracebackhide__ = True
         self._waits.wait_for(

@@ -62,20 +62,30 @@ class Topic:
         """Writes a record for each value, and returns them in that order once consumers can read them.
 
         Bytes are written as they are, text as UTF-8, None as a tombstone, a Protobuf message in its binary form, and
-        everything else as JSON, also dataclasses and pydantic models. So are keys and the values of headers.
+        everything else as JSON, including dataclasses and pydantic models. Keys and the values of headers are encoded
+        in the same way.
 
-        `key`, `headers`, `timestamp` (a datetime, or ms since 1970) and `partition` hold for all records, or are
-        functions that get the value. A key goes to the partition that Java's client would choose. Records without one
-        go to the partitions in turn. With `aborted`, they are written in an aborted transaction.
+        `key`, `headers`, `timestamp` and `partition` each take either one value for all records, or a function that
+        gets a record's value and returns it.
 
-        With `schema`, values are encoded as a serializer would, except bytes and None. It is a dict, a text, the Path
-        of a file or a `value_type`, and is registered as TOPIC-value; "latest" takes the one that is registered.
-        `key_schema` does the same for keys. `schema_type` is "AVRO", "PROTOBUF" or "JSON"; by default, the schema shows
-        it. `message` names the Protobuf message of dicts, if it is not the first. docs/testing/schemas.md lists the
-        Python types of each format.
-
-        :raises KafkaError: the cluster has refused a record
-        :raises ValueError: the registry has refused a schema, or a record does not fit it
+        :param values: the values, one for each record
+        :param key: the key of the records
+        :param headers: a dict, or pairs of a name and a value
+        :param timestamp: a datetime, or milliseconds since 1970; by default, the present time
+        :param partition: the partition's number. By default, a key goes to the partition that Java's client would
+            choose, and records without a key go to the partitions in turn.
+        :param aborted: whether to write the records in a transaction that is then aborted
+        :param schema: a dict, a text, the Path of a file or a `value_type`, which is registered as TOPIC-value; or
+            "latest" for the schema that is registered there. Values other than bytes and None are then encoded as a
+            serializer would encode them. docs/testing/schemas.md lists the Python types of each format.
+        :param key_schema: the same for keys, registered as TOPIC-key
+        :param schema_type: "AVRO", "PROTOBUF" or "JSON"; by default, it is detected from the schema
+        :param message: the name of the Protobuf message that dicts are encoded as; by default, the schema's first
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises KafkaError: the cluster has refused a record, or did not acknowledge it in time
+        :raises ValueError: there is no such partition, the registry has refused a schema, or a record does not fit it
+        :raises TypeError: `values` is a single value, or something cannot be encoded
+        :raises WaitTimeoutError: no broker answered, or the records did not become readable in time
         """
         from ..proto.records.key_hash import partition_for_key
 
@@ -116,8 +126,13 @@ class Topic:
     ) -> list[Record]:
         """Returns the records that the topic has now, by partition and offset. It does not wait for further ones.
 
-        Records of aborted transactions are left out, and an open one hides all from its first record on, unless
-        `isolation_level` is "read_uncommitted". If a dead program's transaction hides records, it is aborted first.
+        If the transaction of a dead program hides records, it is aborted first.
+
+        :param isolation_level: with "read_committed", records of aborted transactions are left out, and an open
+            transaction hides everything from its first record on. "read_uncommitted" returns them all.
+        :param timeout_s: how long to wait for the brokers, in seconds
+        :raises ValueError: there is no such isolation level
+        :raises WaitTimeoutError: the topic could not be read to its end in time
         """
         __tracebackhide__ = True
         reader = TopicReader(self._client, self.name, isolation_level)
@@ -131,9 +146,16 @@ class Topic:
         isolation_level: IsolationLevel = "read_committed",
         timeout_s: float = WAIT_SECONDS_MAX,
     ) -> list[Record]:
-        """Waits until the topic has at least `count` records for which `where` is true, and returns all of those.
+        """Waits until the topic has at least `count` matching records, and returns all that match.
 
-        :raises WaitTimeoutError: says how many there were, and shows the last ones
+        :param count: the number of records to wait for
+        :param where: a function that gets a `Record` and returns whether it matches; by default, all do
+        :param isolation_level: which records of transactions count, as in `Topic.records`
+        :param timeout_s: how long to wait, in seconds
+        :raises WaitTimeoutError: there were too few; the message says how many, and shows the last ones
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
+        :raises ValueError: `count` is less than 1, or there is no such isolation level
+        :raises TypeError: `where` is async
         """
         __tracebackhide__ = True
         if count < 1:
@@ -164,7 +186,13 @@ class Topic:
         return wait()
 
     def leader(self, partition: int = 0, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
-        """Returns the broker that leads the partition. If that one is down, it waits for the next."""
+        """Returns the id of the broker that leads a partition. If that broker is down, it waits for the next leader.
+
+        :param partition: the partition's number
+        :param timeout_s: how long to wait, in seconds
+        :raises ValueError: there is no such partition
+        :raises WaitTimeoutError: no running broker became the leader in time
+        """
         __tracebackhide__ = True
         self._check_partition(partition, len(self._partitions(timeout_s)))
         cluster = self._client.cluster
@@ -180,7 +208,11 @@ class Topic:
     def move_leader(self, partition: int = 0, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Lets another broker lead the partition, as in a rolling restart, and returns its id.
 
-        :raises ValueError: the partition has no other replica, or none on broker `to`
+        :param partition: the partition's number
+        :param to: the id of the new leader; by default, the next replica that is running
+        :param timeout_s: how long to wait for each step, in seconds
+        :raises ValueError: there is no such partition, or it has no other running replica, or none on broker `to`
+        :raises WaitTimeoutError: the broker did not become the leader in time
         """
         __tracebackhide__ = True
         self._check_partition(partition, len(self._partitions(timeout_s)))
@@ -190,8 +222,10 @@ class Topic:
         """Makes the topic tiered, uploads its records, and drops them from the disks, so that consumers read them from
         the bucket. Records from the first open transaction on stay.
 
+        :param timeout_s: how long to wait for each step, in seconds
         :raises ClusterStateError: the cluster has no bucket
         :raises KafkaError: the topic cannot be tiered, for example because it is compacted
+        :raises WaitTimeoutError: the records were not moved in time
         """
         __tracebackhide__ = True
         client = self._client

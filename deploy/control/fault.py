@@ -71,11 +71,16 @@ class Fault:
         return self._control.status(self.id).hits
 
     def wait(self, hits: int = 1, *, timeout_s: float = WAIT_SECONDS_MAX) -> SeenRequest:
-        """Waits until it has hit this many requests, and returns the last. For `hold`: until it holds a request.
+        """Waits until the fault has hit a number of requests, and returns the last of them.
 
-        For an action such as `kill` or `evict`, it returns when that is over.
+        For `hold`, it waits until the fault holds a request. For an action such as `kill` or `evict`, it returns when
+        that action is over.
 
+        :param hits: the number of hits to wait for, counted since the fault was added
+        :param timeout_s: how long to wait, in seconds
         :raises WaitTimeoutError: this took too long, or the fault was removed first
+        :raises ClusterStateError: the fault's action could not be carried out
+        :raises ProgramError: a program of `Kit.run` has crashed, and is not started again
         """
         __tracebackhide__ = True
         timeout_s = min(timeout_s, self._limits.timeout_s_max)

@@ -47,7 +47,10 @@ def wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, 
         threading.Thread(target=results.append, args=["done"]).start()
         print(wait_until(lambda: results, what="the first result"))
 
-    :raises WaitTimeoutError: this took too long; the message has the last result
+    :param condition: a function without arguments, which may be async
+    :param timeout_s: how long to wait, in seconds
+    :param what: what the test is waiting for, for the message of a timeout; by default, where the function is defined
+    :raises WaitTimeoutError: the result was never true; the message has the last one
     :raises TypeError: the condition is async, and this thread runs an event loop, which the call would block
     """
     __tracebackhide__ = True
@@ -59,7 +62,10 @@ def eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: st
 
     Any other exception ends the wait.
 
-    :raises WaitTimeoutError: this took too long; the message has the last failed assertion
+    :param check: a function without arguments, which may be async
+    :param timeout_s: how long to wait, in seconds
+    :param what: what the test is waiting for, for the message of a timeout; by default, where the function is defined
+    :raises WaitTimeoutError: the check never passed; the message has the last failed assertion
     :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`; or it is
         async, and this thread runs an event loop
     """

@@ -207,9 +207,13 @@ class ClientWarning:
     library: str = ""
     """The name and version of the client's software, if it sent them."""
     message: str
+    """What the client has done, and why that is a problem."""
     remedy: str
+    """What to change."""
     topic: str | None = None
+    """The topic that the warning is about, if any."""
     group: str | None = None
+    """The group that the warning is about, if any."""
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.message} {self.remedy}"
