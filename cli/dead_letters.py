@@ -63,26 +63,27 @@ def show(
     count = 0
     kept: dict[int, deque[DeadLetter]] = {}  # by partition
 
-    def keep(letter: DeadLetter) -> None:
+    def keep(dead_letter: DeadLetter) -> None:
         nonlocal count
         count += 1
-        kept.setdefault(letter.record.partition, deque(maxlen=last)).append(letter)
+        kept.setdefault(dead_letter.record.partition, deque(maxlen=last)).append(dead_letter)
 
     with connected_admin(servers) as admin:
-        all_letters = _letters_of(admin, servers, queue, topic)
-        all_letters.read(keep, with_sent=with_sent)
-    letters = sorted((letter for some in kept.values() for letter in some), key=lambda letter: letter.record.timestamp)[
-        -last:
-    ]
+        all_dead_letters = _dead_letters_of(admin, servers, queue, topic)
+        all_dead_letters.read(keep, with_sent=with_sent)
+    newest = [dead_letter for of_partition in kept.values() for dead_letter in of_partition]
+    dead_letters = sorted(newest, key=lambda dead_letter: dead_letter.record.timestamp)[-last:]
     if as_json:
-        print_json([_document(letter) for letter in letters])
-    elif letters:
+        print_json([_document(dead_letter) for dead_letter in dead_letters])
+    elif dead_letters:
         columns = ("time", "topic", "partition", "offset", "attempts", "reason", "key", "value", "sent back")
-        print_table(*without_empty_columns(columns, [_row(letter) for letter in letters], columns[-3:]))
+        print_table(*without_empty_columns(columns, [_row(dead_letter) for dead_letter in dead_letters], columns[-3:]))
     else:
-        print(f"{all_letters.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
-    if count > len(letters):
-        say(f"These are the last {len(letters)} of {count}. For more, use --last.", sys.stderr)
+        print(
+            f"{all_dead_letters.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}."
+        )
+    if count > len(dead_letters):
+        say(f"These are the last {len(dead_letters)} of {count}. For more, use --last.", sys.stderr)
 
 
 @client_errors()
@@ -108,7 +109,7 @@ def send_back(
     servers = reachable_servers(bootstrap_servers)
     with connected_admin(servers) as admin:
         try:
-            result = _letters_of(admin, servers, queue, topic).send_back(
+            result = _dead_letters_of(admin, servers, queue, topic).send_back(
                 execute=execute, limit=limit, trust_copies=trust_copies, again=again, skip_lost=skip_lost
             )
         except LostJobError as error:
@@ -151,12 +152,12 @@ def _print_result(result: SentBack, *, execute: bool) -> None:
         say("Nothing was changed. To send them, add --execute.")
 
 
-def _letters_of(admin: Admin, servers: str | None, queue: str, topic: str | None) -> DeadLetters:
+def _dead_letters_of(admin: Admin, servers: str | None, queue: str, topic: str | None) -> DeadLetters:
     return DeadLetters(admin, {"bootstrap_servers": servers, "client_id": "klamm-cli"}, queue, service_topic=topic)
 
 
-def _row(letter: DeadLetter) -> tuple[object, ...]:
-    record, origin, is_sent_back = letter
+def _row(dead_letter: DeadLetter) -> tuple[object, ...]:
+    record, origin, is_sent_back = dead_letter
     place = _printable(origin.topic), origin.partition, origin.offset
     reason = _printable(origin.reason) or None
     key, value = _beginning(record.key), _beginning(record.value)
@@ -173,9 +174,9 @@ def _beginning(data: bytes | None) -> str | None:
 
 def _printable(text: str) -> str:
     """Makes untrusted text safe to print: it must not control the terminal."""
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+    return "".join(character if character.isprintable() else repr(character)[1:-1] for character in text)
 
 
-def _document(letter: DeadLetter) -> dict[str, Any]:
-    record = json.loads(json_line(letter.record))
-    return {**letter.origin._asdict(), "is_sent_back": letter.is_sent_back, "record": record}
+def _document(dead_letter: DeadLetter) -> dict[str, Any]:
+    record = json.loads(json_line(dead_letter.record))
+    return {**dead_letter.origin._asdict(), "is_sent_back": dead_letter.is_sent_back, "record": record}

@@ -100,8 +100,8 @@ def describe_queues(
     for group, offsets, (scheduled, dead) in queues:
         members = count_of(len(group.members), "member")
         later = "?" if scheduled is None else scheduled
-        letters = "? dead letters" if dead is None else count_of(dead, "dead letter")
-        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled   {letters}")
+        dead_text = "? dead letters" if dead is None else count_of(dead, "dead letter")
+        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled   {dead_text}")
         _print_partitions(offsets)
         if group.members:
             print_members(group)

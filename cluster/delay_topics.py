@@ -79,5 +79,5 @@ def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str]
     for key, value in REQUIRED_SETTINGS.items():
         if after.get(key) != value:
             return f"{name!r} keeps delayed records until they are due, so it needs {key}={value}"
-    takes_letters = TopicConfig.resolve(after).errors_deadletterqueue_group_enable
-    return f"{name!r} cannot take dead letters" if takes_letters else None
+    takes_dead_letters = TopicConfig.resolve(after).errors_deadletterqueue_group_enable
+    return f"{name!r} cannot take dead letters" if takes_dead_letters else None

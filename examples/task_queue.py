@@ -25,6 +25,10 @@ with queue, Producer() as producer:
             else:
                 print(f"sent to {address} at attempt {job.delivery_count}")
 
-with Consumer("dlq.mails", group_id="postmaster", auto_offset_reset="earliest", consumer_timeout_ms=1000) as letters:
-    for letter in letters:
-        print(f"dead letter: {letter.value.decode()}: {dict(letter.headers)['__dlq.errors.message'].decode()}")
+with Consumer(
+    "dlq.mails", group_id="postmaster", auto_offset_reset="earliest", consumer_timeout_ms=1000
+) as dead_letters:
+    for dead_letter in dead_letters:
+        print(
+            f"dead letter: {dead_letter.value.decode()}: {dict(dead_letter.headers)['__dlq.errors.message'].decode()}"
+        )

@@ -28,7 +28,7 @@ def source_topics(headers: Iterable[tuple[str, bytes | None]]) -> list[str]:
     return sorted({topic for listed in lists for topic in listed.split(",")})
 
 
-def letter_headers(
+def dead_letter_headers(
     original: Sequence[tuple[str, bytes | None]],
     *,
     topic: str,

@@ -38,7 +38,7 @@ class DeadLetter:
     delivery_count: int
     reason: str
     record: Record
-    """The record in the dead-letter topic, with the job's key, value and headers, as in `letter.record.json`."""
+    """The record in the dead-letter topic, with the job's key, value and headers, as in `dead_letter.record.json`."""
 
 
 class Queue:
@@ -164,12 +164,12 @@ class Queue:
         if not (topic := settings[DEAD_LETTER_TOPIC]):
             raise ClusterStateError(f"queue {self.name!r} has no dead-letter topic")
         # A dead letter is written again if the leader changes at that moment.
-        letters = {
+        dead_letters = {
             origin[1:4]: DeadLetter(record=record, **{k: v for k, v in origin._asdict().items() if k != "group"})
             for record in reversed(Topic(self._client, topic).records())
             if (origin := origin_of(record.header_list)) is not None and origin.group == self.name
         }
-        return [letters[place] for place in sorted(letters)]
+        return [dead_letters[place] for place in sorted(dead_letters)]
 
     def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Removes workers from the queue, as if their sessions had ended.

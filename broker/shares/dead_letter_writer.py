@@ -114,7 +114,7 @@ class DeadLetterWriter:
         name = self._topic_name
         image = self._forwarder.image()
         if name == self._origin.topic:
-            self._skip_letters(core)
+            self._skip_dead_letters(core)
             return ""
         if problem := dead_letter_problem(self._settings(), image):
             return problem
@@ -139,7 +139,7 @@ class DeadLetterWriter:
             "that topic's max.message.bytes, or give the group errors.deadletterqueue.copy.record.enable=false"
         )
 
-    def _skip_letters(self, core: SharePartition) -> None:
+    def _skip_dead_letters(self, core: SharePartition) -> None:
         """Archives records without dead letters, for a group that reads its own dead-letter topic.
 
         The records are there already, and new dead letters would loop.
@@ -177,7 +177,7 @@ class DeadLetterWriter:
 
     # --- dead letters ----------------------------------------------------------------------------------------
 
-    async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
+    async def _dead_letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
         settings = self._settings()
         requester = requester_for(settings.errors_deadletterqueue_copy_record_enable_author)
         wants_copies = settings.errors_deadletterqueue_copy_record_enable
@@ -209,8 +209,8 @@ class DeadLetterWriter:
         builder = new_builder(min(bytes_max, _BATCH_BYTES))
         now_ms = self._clock.wall_ms()
         offsets: list[int] = []
-        async with aclosing(self._letters(core)) as letters:
-            async for offset, *content in letters:
+        async with aclosing(self._dead_letters(core)) as dead_letters:
+            async for offset, *content in dead_letters:
                 if builder.append(len(offsets), now_ms, *content) is None:
                     await self._append(core, target, builder, offsets, bytes_max)
                     builder = new_builder(min(bytes_max, _BATCH_BYTES))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...proto.dead_letter_headers import letter_headers
+from ...proto.dead_letter_headers import dead_letter_headers
 from ...proto.records_pb2 import Record
 
 
@@ -33,7 +33,7 @@ def dead_letter(origin: Origin, offset: int, delivery_count: int, reason: str, c
     `copy` is the record, or the reason why it cannot be copied, or empty if the group wants no copies.
     """
     record = Record() if isinstance(copy, str) else copy
-    headers = letter_headers(
+    headers = dead_letter_headers(
         [(header.key, header.value if header.HasField("value") else None) for header in record.headers],
         topic=origin.topic,
         partition=origin.partition,

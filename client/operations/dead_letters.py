@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from ..consumer import Consumer
     from ..producer import Producer
 
-_LETTERS_A_TRANSACTION: Final = 100
+_DEAD_LETTERS_A_TRANSACTION: Final = 100
 _EXAMPLES_MAX: Final = 20
 _CONSUMER: Final[Mapping[str, Any]] = {
     "auto_offset_reset": "earliest",
@@ -92,9 +92,9 @@ class Selection:
     count: int = 0
     examples: list[ConsumerRecord] = field(default_factory=list)  # the first few
 
-    def add(self, letter: DeadLetter) -> None:
+    def add(self, dead_letter: DeadLetter) -> None:
         """Adds a dead letter to the selection. Call this in the order of each partition's offsets."""
-        record = letter.record
+        record = dead_letter.record
         earlier = self.offsets.get(record.partition)
         self.offsets[record.partition] = range(earlier.start if earlier else record.offset, record.offset + 1)
         self.count += 1
@@ -107,7 +107,7 @@ class SentBack(NamedTuple):
 
     jobs_by_topic: Mapping[str, int]
     lost: list[LostJobError]  # why the other dead letters were skipped
-    letters: Selection
+    dead_letters: Selection
 
     @property
     def jobs(self) -> int:
@@ -151,7 +151,7 @@ class DeadLetters:
 
     def read(
         self,
-        on_letter: Callable[[DeadLetter], object],
+        on_dead_letter: Callable[[DeadLetter], object],
         *,
         with_sent: bool = False,
         on_other: Callable[[ConsumerRecord], object] = lambda _: None,
@@ -168,7 +168,7 @@ class DeadLetters:
                 on_other(record)
             else:
                 is_sent_back = record.offset < sent_until.get(TopicPartition(self.topic, record.partition), 0)
-                on_letter(DeadLetter(record, origin, is_sent_back))
+                on_dead_letter(DeadLetter(record, origin, is_sent_back))
 
         with self._consumer() as consumer:
             partitions = partitions_of(consumer, [self.topic], ())
@@ -203,15 +203,15 @@ class DeadLetters:
         partitions = self._input_partitions()
 
         def read(add: Callable[[DeadLetter], None]) -> None:
-            def add_if_chosen(letter: DeadLetter) -> None:
-                if only is None or letter.record.offset in only.offsets.get(letter.record.partition, ()):
-                    add(letter)
+            def add_if_chosen(dead_letter: DeadLetter) -> None:
+                if only is None or dead_letter.record.offset in only.offsets.get(dead_letter.record.partition, ()):
+                    add(dead_letter)
 
             self.read(add_if_chosen, with_sent=again)
 
-        def job(letter: DeadLetter) -> ConsumerRecord:
-            chosen.add(letter)
-            return job_of(letter, partitions, originals.record_at, trust_copies=trust_copies)
+        def job(dead_letter: DeadLetter) -> ConsumerRecord:
+            chosen.add(dead_letter)
+            return job_of(dead_letter, partitions, originals.record_at, trust_copies=trust_copies)
 
         with ExitStack() as stack:
             originals = RecordLookup(stack.enter_context(self._consumer()), self._on_poll)
@@ -238,23 +238,25 @@ class DeadLetters:
         chosen = self._new_selection()
         shared = set[int]()
 
-        def add(letter: DeadLetter) -> None:
-            if letter.is_sent_back or chosen.count == limit:
+        def add(dead_letter: DeadLetter) -> None:
+            if dead_letter.is_sent_back or chosen.count == limit:
                 return
-            if letter.record.partition in shared:
+            if dead_letter.record.partition in shared:
                 raise KafkaError(
                     f"{self.topic} also has records that are not dead letters of {self._queue}, and discarding would "
                     "delete them too. Give the queue a dead-letter topic of its own"
                 )
-            chosen.add(letter)
+            chosen.add(dead_letter)
 
         self.read(add, with_sent=True, on_other=lambda record: shared.add(record.partition))
         return chosen
 
-    def discard(self, letters: Selection) -> None:
+    def discard(self, dead_letters: Selection) -> None:
         """Deletes the dead letters that `plan_discard` has returned, and the older ones, which were sent back."""
-        self._new_selection(letters)
-        self._admin.delete_records({(self.topic, number): offsets.stop for number, offsets in letters.offsets.items()})
+        self._new_selection(dead_letters)
+        self._admin.delete_records(
+            {(self.topic, number): offsets.stop for number, offsets in dead_letters.offsets.items()}
+        )
 
     def _new_selection(self, earlier: Selection | None = None) -> Selection:
         """Returns an empty selection, and checks that the offsets of an earlier one still mean the same records."""
@@ -302,7 +304,7 @@ def targets_text(jobs_by_topic: Mapping[str, int]) -> str:
 
 
 def job_of(
-    letter: DeadLetter, partitions: Collection[TopicPartition], originals: Originals, *, trust_copies: bool
+    dead_letter: DeadLetter, partitions: Collection[TopicPartition], originals: Originals, *, trust_copies: bool
 ) -> ConsumerRecord:
     """Returns the record whose key, value and headers must be written again.
 
@@ -311,19 +313,19 @@ def job_of(
     :raises UnverifiedCopyError: the dead letter has a copy, but the original is missing or differs
     :raises LostJobError: the group does not read the partition, or there is neither a copy nor an original
     """
-    origin = letter.origin
+    origin = dead_letter.origin
     partition = TopicPartition(origin.topic, origin.partition)
     if partition not in partitions:
         raise LostJobError(f"{origin}: the group does not read this partition")
-    if letter.has_copy and trust_copies:
-        return letter.record._replace(headers=_own_headers(letter.record))
+    if dead_letter.has_copy and trust_copies:
+        return dead_letter.record._replace(headers=_own_headers(dead_letter.record))
     original = originals(partition, origin.offset)
     if original is None:
         missing = "the original was deleted or is not committed"
-        if letter.has_copy:
+        if dead_letter.has_copy:
             raise UnverifiedCopyError(f"{origin}: the dead letter cannot be checked, because {missing}")
         raise LostJobError(f"{origin}: the dead letter has no copy, and {missing}")
-    if letter.has_copy and _contents(letter.record) != _contents(original):
+    if dead_letter.has_copy and _contents(dead_letter.record) != _contents(original):
         raise UnverifiedCopyError(f"{origin}: the dead letter differs from this record, and may be forged")
     return original
 
@@ -368,18 +370,18 @@ class Sender:
         lost: list[LostJobError] = []
         numbers = itertools.count()
 
-        def add(letter: DeadLetter) -> None:
+        def add(dead_letter: DeadLetter) -> None:
             if limit is not None and next(numbers) >= limit:
                 return
             try:
-                self._waiting.append((letter, job_of(letter)))
+                self._waiting.append((dead_letter, job_of(dead_letter)))
             except LostJobError as error:
                 if not skip_lost:
                     self._flush()
                     raise
                 lost.append(error.with_traceback(None))  # its frames would keep the records in memory
-                self._waiting.append((letter, None))
-            if len(self._waiting) >= _LETTERS_A_TRANSACTION:
+                self._waiting.append((dead_letter, None))
+            if len(self._waiting) >= _DEAD_LETTERS_A_TRANSACTION:
                 self._flush()
 
         read(add)
@@ -396,4 +398,4 @@ class Sender:
                     place = TopicPartition(record.topic, record.partition)
                     self._sent_until[place] = max(record.offset + 1, self._sent_until.get(place, 0))
                 self._producer.send_offsets_to_transaction(self._sent_until, self._progress_group)
-        self.sent.update(letter.origin.topic for letter, job in waiting if job is not None)
+        self.sent.update(dead_letter.origin.topic for dead_letter, job in waiting if job is not None)

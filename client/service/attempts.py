@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
-from ...proto.dead_letter_headers import letter_headers
+from ...proto.dead_letter_headers import dead_letter_headers
 from ...proto.errors import BadRecordError, KafkaConfigurationError, KafkaError
 from ..consume.consumer_core import ConsumerCore
 from ..consume.group.offset_messages import Offsets
@@ -136,7 +136,7 @@ class Attempts:
                 error_name = type(suspect.final_error).__name__
                 logger.warning("dead_letter_written record=%r error=%s", _address(record), error_name)
                 if not suspect.is_bad:
-                    self.guard.letter_committed()
+                    self.guard.dead_letter_committed()
         self.suspects.forget_before(offsets)
 
     def early_retries(self, records: Sequence[ConsumerRecord]) -> list[tuple[ConsumerRecord, float]]:
@@ -166,7 +166,7 @@ class Attempts:
             error.add_note(f"The service has stopped at {_address(record)}, because it has no dead_letter_topic.")
             raise error
         limit = self._options.max_consecutive_failures
-        if not suspect.is_bad and self.guard.forbids_letter:
+        if not suspect.is_bad and self.guard.forbids_dead_letter:
             error.add_note(f"The service has stopped at {_address(record)}, after max_consecutive_failures={limit}.")
             raise error
 
@@ -247,7 +247,7 @@ class Attempts:
         assert producer is not None and group_id is not None and suspect.final_error is not None
         if suspect.is_too_large_to_copy:
             record = record._replace(key=None, value=None, headers=[])
-        headers = letter_headers(
+        headers = dead_letter_headers(
             record.headers,
             topic=record.topic,
             partition=record.partition,

@@ -32,7 +32,7 @@ from .messages import unreadable_partitions
 
 Result = TypeVar("Result")
 
-LETTERS_MAX: Final = 20
+DEAD_LETTERS_MAX: Final = 20
 SECONDS_MAX: Final = 60
 """A thread cannot be cancelled, so its work ends after this time, even if the visitor has left long before."""
 _RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
@@ -40,7 +40,7 @@ _RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
 
 
 @dataclass
-class NewestLetters:
+class NewestDeadLetters:
     """The dead letters on the page of a queue or a group."""
 
     topic: str
@@ -50,7 +50,7 @@ class NewestLetters:
     error: str = ""  # why the topic cannot be read
 
 
-async def newest_letters(request: Request, group_id: str, topic: str) -> NewestLetters:
+async def newest_dead_letters(request: Request, group_id: str, topic: str) -> NewestDeadLetters:
     """Searches the end of a topic for the dead letters of a group."""
     admit_reader(request)
     visit = visit_of(request)
@@ -58,16 +58,16 @@ async def newest_letters(request: Request, group_id: str, topic: str) -> NewestL
     scanned = Scanned()
     try:
         without = await unreadable_partitions(request, topic)
-        query = Query(topic, without=without, limit=LETTERS_MAX, header=(GROUP, group_id))
+        query = Query(topic, without=without, limit=DEAD_LETTERS_MAX, header=(GROUP, group_id))
         records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
     except KafkaError as error:
-        return NewestLetters(topic, error=str(error))
+        return NewestDeadLetters(topic, error=str(error))
     sent = await if_allowed(visit.admin().list_consumer_group_offsets(PROGRESS_PREFIX + group_id)) if records else None
     sent_until = {name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic}
-    return NewestLetters(topic, records[::-1], sent_until, scanned.leaves_out_older)
+    return NewestDeadLetters(topic, records[::-1], sent_until, scanned.leaves_out_older)
 
 
-async def _with_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
+async def _with_dead_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
     """Runs blocking work with clients that have the visitor's permissions."""
     admit_reader(request)
     settings = visit_of(request).workspace.settings
@@ -96,18 +96,18 @@ async def preview(request: Request) -> Response:
     limit = int(asked) if asked else None
     trust_copies = "trust_copies" in request.query_params
 
-    def plan(letters: DeadLetters) -> tuple[str, SentBack]:
+    def plan(dead_letters: DeadLetters) -> tuple[str, SentBack]:
         if action == "retry":
-            return letters.topic, letters.send_back(execute=False, limit=limit, trust_copies=trust_copies)
-        return letters.topic, SentBack({}, [], letters.plan_discard(limit))
+            return dead_letters.topic, dead_letters.send_back(execute=False, limit=limit, trust_copies=trust_copies)
+        return dead_letters.topic, SentBack({}, [], dead_letters.plan_discard(limit))
 
     try:
-        topic, planned = await _with_letters(request, plan)
+        topic, planned = await _with_dead_letters(request, plan)
     except REFUSALS:
         raise
     except KafkaError as error:
         raise HTTPException(409, f"Nothing was changed: {error}") from None
-    chosen = planned.letters
+    chosen = planned.dead_letters
     return render(
         request,
         "dead_letters.html",
@@ -121,7 +121,7 @@ async def preview(request: Request) -> Response:
         targets=targets_text(planned.jobs_by_topic),
         chosen=chosen,
         offsets=" ".join(f"{number}:{span.start}:{span.stop}" for number, span in chosen.offsets.items()),
-        letters=await visit_of(request).workspace.contents.show(topic, chosen.examples),
+        dead_letters=await visit_of(request).workspace.contents.show(topic, chosen.examples),
         origin_of=origin_of,
     )
 
@@ -137,11 +137,11 @@ async def _retry(request: Request, form: FormData) -> str:
     trust_copies = "trust_copies" in form
     lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
 
-    def send_back(letters: DeadLetters) -> SentBack:
+    def send_back(dead_letters: DeadLetters) -> SentBack:
         with lock:
-            return letters.send_back(execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies)
+            return dead_letters.send_back(execute=True, only=only, skip_lost=skip_lost, trust_copies=trust_copies)
 
-    done = await _with_letters(request, send_back)
+    done = await _with_dead_letters(request, send_back)
     if not done.jobs and not done.lost:
         return "These dead letters have been retried or discarded already."
     skipped = f" Skipped {count_of(len(done.lost), 'dead letter')}." if done.lost else ""
@@ -152,7 +152,7 @@ async def _retry(request: Request, form: FormData) -> str:
 
 async def _discard(request: Request, form: FormData) -> str:
     chosen = _confirmed(form)
-    await _with_letters(request, lambda letters: letters.discard(chosen))
+    await _with_dead_letters(request, lambda dead_letters: dead_letters.discard(chosen))
     return "The dead letters were discarded."
 
 

@@ -19,7 +19,7 @@ from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ...client.structs import EARLIEST, LATEST
 from ...proto.errors import GroupIdNotFoundError
 from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
-from .dead_letters import newest_letters
+from .dead_letters import newest_dead_letters
 
 
 async def listing(request: Request) -> Response:
@@ -97,7 +97,7 @@ async def group_page(request: Request) -> Response:
     changed = {partition: offset for partition, offset in new.items() if offset != committed[partition].offset}
     # The cluster does not know a service's dead-letter topic, so the default is the name that the guide advises.
     usual_topics = {f"{partition.topic}.dead" for partition in committed} & {topic.name for topic in topics}
-    letter_topic = request.query_params.get("dead_letters", "").strip() or min(usual_topics, default="")
+    dead_letter_topic = request.query_params.get("dead_letters", "").strip() or min(usual_topics, default="")
     return render(
         request,
         "group.html",
@@ -110,7 +110,7 @@ async def group_page(request: Request) -> Response:
         error=error,
         changed=changed,
         changes=[f"{topic}:{number}:{offset}" for (topic, number), offset in changed.items()],
-        letters=await newest_letters(request, group_id, letter_topic) if letter_topic else None,
+        dead_letters=await newest_dead_letters(request, group_id, dead_letter_topic) if dead_letter_topic else None,
         origin_of=origin_of,
     )
 

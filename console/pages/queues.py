@@ -19,7 +19,7 @@ from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_to
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
 from ..site import OFFSETS_MS_MAX, change, failing_fast, if_allowed, render, rows_of, text_of, visit_of
-from .dead_letters import newest_letters
+from .dead_letters import newest_dead_letters
 
 
 async def listing(request: Request) -> Response:
@@ -68,7 +68,7 @@ async def queue_page(request: Request) -> Response:
         scheduled=await admin.count_scheduled({partition.topic for partition in offsets}),
         topic=topic,
         usual_topic=dead_letter_topic_of(group_id),
-        letters=await newest_letters(request, group_id, topic) if topic else None,
+        dead_letters=await newest_dead_letters(request, group_id, topic) if topic else None,
         origin_of=origin_of,
         new_defaults=new_defaults,
         attempts=attempts_text,

@@ -59,7 +59,9 @@ class Shop:
         return [int(invoice.value) for invoice in await self.read("invoices")]
 
     async def dead_offsets(self) -> list[int]:
-        return [int(dict(letter.headers)[dead_letter_headers.OFFSET] or b"") for letter in await self.read("dead")]
+        return [
+            int(dict(dead_letter.headers)[dead_letter_headers.OFFSET] or b"") for dead_letter in await self.read("dead")
+        ]
 
 
 class Service:

@@ -219,9 +219,9 @@ OF_KLAMM: Final = (
     Hole("54-download-quota", "broker/bucket/downloads.py", "if requester.user:", "if False:"),
     Hole("55-other-queue", "tasks/dramatiq.py", "queues <= {message.queue_name}", "True"),
     Hole(
-        "56-forged-letter",
+        "56-forged-dead-letter",
         "client/operations/dead_letters.py",
-        "_contents(letter.record) != _contents(original)",
+        "_contents(dead_letter.record) != _contents(original)",
         "False",
     ),
     Hole("56-aborted-original", "client/operations/dead_letters.py", '"read_committed"', '"read_uncommitted"'),

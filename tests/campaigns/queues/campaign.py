@@ -35,21 +35,21 @@ class QueueChecker(Checker[QueueWorkload]):
     """Every job must be done in time or be a dead letter, and no record may return after an acknowledged accept."""
 
     def before_stop(self) -> None:
-        workload, letters = self.workload, set[str]()
+        workload, dead_letters = self.workload, set[str]()
         with Consumer(
             **self.cluster.connection("klamm"), auto_offset_reset="earliest", isolation_level="read_uncommitted"
         ) as consumer:
             consumer.assign([TopicPartition(DEAD_LETTERS, 0)])
             ends = consumer.end_offsets(consumer.assignment())
-            read_records(consumer, ends, lambda record: letters.add(record.value.decode()))
+            read_records(consumer, ends, lambda record: dead_letters.add(record.value.decode()))
         events = [event for path in workload.journals for event in events_of(path.stem, path.read_text())]
         counts = self.report.counts
-        counts.update({"jobs": len(workload.jobs), "dead letters": len(letters)})
+        counts.update({"jobs": len(workload.jobs), "dead letters": len(dead_letters)})
         counts.update(f"{each.what} {each.worker.partition('-')[0]}" for each in events if each.what != "done")
         counts["delayed jobs"] = sum(job.startswith(LATER) for job in workload.jobs)
         accepted = {(each.job, each.place) for each in events if each.what == "accepted"}
         counts["jobs doubled in the ladder"] = len(accepted) - len({job for job, _ in accepted})
-        self.report.problems += violations(workload.jobs, letters, events, workload.clock_steps)
+        self.report.problems += violations(workload.jobs, dead_letters, events, workload.clock_steps)
 
 
 def _the_coordinator(fault: Injection[QueueWorkload]) -> NodeSpec:

@@ -33,10 +33,10 @@ class ServiceChecker(Checker[ServiceWorkload]):
 
     def before_stop(self) -> None:
         invoices = self._read(INVOICES)
-        letters = self._read(DEAD_LETTERS)
+        dead_letters = self._read(DEAD_LETTERS)
         kinds = self.workload.kinds
-        self.report.counts.update({"orders": len(kinds), "invoices": len(invoices), "dead letters": len(letters)})
-        self.report.problems += _wrong_counts(kinds, invoices, letters)
+        self.report.counts.update({"orders": len(kinds), "invoices": len(invoices), "dead letters": len(dead_letters)})
+        self.report.problems += _wrong_counts(kinds, invoices, dead_letters)
         self.report.problems += _wrong_order(invoices)
 
     def _read(self, topic: str) -> list[ConsumerRecord]:
@@ -54,14 +54,15 @@ def _order_of(invoice: ConsumerRecord) -> int:
 
 
 def _wrong_counts(
-    kinds: Sequence[str], invoices: Sequence[ConsumerRecord], letters: Sequence[ConsumerRecord]
+    kinds: Sequence[str], invoices: Sequence[ConsumerRecord], dead_letters: Sequence[ConsumerRecord]
 ) -> Iterator[str]:
     invoice_counts = Counter(_order_of(invoice) for invoice in invoices)
-    letter_counts = Counter(int(dict(letter.headers)["id"] or b"") for letter in letters)
+    dead_letter_counts = Counter(int(dict(dead_letter.headers)["id"] or b"") for dead_letter in dead_letters)
     for order, kind in enumerate(kinds):
         expected = (0, 1) if kind in ("hopeless", "unreadable") else (1, 0)
-        if (invoice_counts[order], letter_counts[order]) != expected:
-            yield f"order {order} ({kind}) has {invoice_counts[order]} invoices and {letter_counts[order]} dead letters"
+        if (invoice_counts[order], dead_letter_counts[order]) != expected:
+            counts = f"{invoice_counts[order]} invoices and {dead_letter_counts[order]} dead letters"
+            yield f"order {order} ({kind}) has {counts}"
 
 
 def _wrong_order(invoices: Sequence[ConsumerRecord]) -> Iterator[str]:

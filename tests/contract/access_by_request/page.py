@@ -26,7 +26,6 @@ OF_KAFKA: Final = PAGE.with_suffix(".json")
 """The outcomes of Apache Kafka, because not every machine that runs the tests has Java."""
 
 _PART: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
-"""The page's words for the keys of the recorded outcomes."""
 
 REASONS: Final[Mapping[str, str]] = {
     "fetch-as-a-replica": "Klamm's brokers copy records over gRPC instead",

@@ -30,7 +30,7 @@ from klamm.client.admin.security import ClientQuota
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
-from klamm.proto.dead_letter_headers import letter_headers
+from klamm.proto.dead_letter_headers import dead_letter_headers
 from klamm.testing import Kit
 from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
@@ -537,12 +537,14 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
         admin.delete_topics(["mails", "dlq.mails"])
 
 
-def test_a_services_letter_without_its_original_is_retried_only_by_choice(page: Page, cluster: StandingCluster) -> None:
+def test_a_services_dead_letter_without_its_original_is_retried_only_by_choice(
+    page: Page, cluster: StandingCluster
+) -> None:
     settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
     with Admin(**settings) as admin, Producer(**settings) as producer:
         admin.create_topics([NewTopic("parcels", 1), NewTopic("failed-parcels", 1)])
         admin.alter_consumer_group_offsets("shipping", {TopicPartition("parcels", 0): 0})
-        headers = letter_headers(
+        headers = dead_letter_headers(
             [], topic="parcels", partition=0, offset=9, group_id="shipping", delivery_count=1, reason="no address"
         )
         for value in (b"lamp", b"desk"):
@@ -563,7 +565,7 @@ def test_a_services_letter_without_its_original_is_retried_only_by_choice(page: 
         check_width(page, "service")
 
         page.get_by_role("link", name="Retry").click()
-        check_width(page, "unverified-letter")
+        check_width(page, "unverified-dead-letter")
         page.locator("input[name=skip_lost]:invalid").click()
         page.get_by_role("button", name="Retry 1 dead letter").click()
         expect(page.locator("#notice")).to_contain_text("no jobs. Skipped 1")

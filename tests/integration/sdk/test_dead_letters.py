@@ -10,7 +10,7 @@ import pytest
 from harness.kit_monitoring import console_pages
 from harness.samples import run_shell
 from klamm.client import Admin, Producer, TopicPartition
-from klamm.proto.dead_letter_headers import letter_headers
+from klamm.proto.dead_letter_headers import dead_letter_headers
 from klamm.testing import Kit
 
 SEND_BACK = "klamm queues send-back billing --topic orders.dead"
@@ -25,14 +25,14 @@ def topics(klamm: Kit) -> None:
 
 
 def headers_for(offset: int) -> list[tuple[str, bytes | None]]:
-    return letter_headers(
+    return dead_letter_headers(
         [], topic="orders", partition=0, offset=offset, group_id="billing", delivery_count=1, reason="no price"
     )
 
 
-def write_letters(*letters: tuple[int, bytes | None]) -> None:
+def write_dead_letters(*dead_letters: tuple[int, bytes | None]) -> None:
     with Producer() as producer:
-        for offset, value in letters:
+        for offset, value in dead_letters:
             producer.send("orders.dead", value, headers=headers_for(offset))
 
 
@@ -40,16 +40,16 @@ def orders(klamm: Kit, count: int) -> list[bytes | None]:
     return [record.value for record in klamm.topic("orders").wait_for(count=count)]
 
 
-def test_sending_stops_at_a_forged_letter_and_always_names_its_targets(klamm: Kit, tmp_path: Path) -> None:
-    write_letters((1, b"milk"), (1, b"gold"), (0, b"tea"))
+def test_sending_stops_at_a_forged_dead_letter_and_always_names_its_targets(klamm: Kit, tmp_path: Path) -> None:
+    write_dead_letters((1, b"milk"), (1, b"gold"), (0, b"tea"))
     assert "2 jobs to orders" in run_shell(SEND_BACK, tmp_path)
     assert "1 job to orders" in run_shell(f"{SEND_BACK} --execute", tmp_path, exit_code=1)
     assert "1 job to orders" in run_shell(f"{SEND_BACK} --execute --skip-lost", tmp_path)
     assert orders(klamm, 4) == [b"tea", b"milk", b"milk", b"tea"]
 
 
-def test_a_letter_whose_original_has_expired_is_sent_only_if_it_is_trusted(klamm: Kit, tmp_path: Path) -> None:
-    write_letters((0, b"tea"))
+def test_a_dead_letter_whose_original_has_expired_is_sent_only_if_it_is_trusted(klamm: Kit, tmp_path: Path) -> None:
+    write_dead_letters((0, b"tea"))
     with Admin() as admin:
         admin.delete_records({("orders", 0): 1})
     assert "--trust-copies" in run_shell(f"{SEND_BACK} --execute", tmp_path, exit_code=1)
@@ -66,14 +66,16 @@ def test_neither_an_aborted_record_nor_the_next_one_is_sent_back(tmp_path: Path)
         producer.abort_transaction()
         with producer.transaction():
             committed = producer.send("orders", b"gold").get().offset
-    write_letters((aborted, b"gold"), (aborted, None), (committed + 1, None), (committed + 100, b"gold"), (0, None))
+    write_dead_letters(
+        (aborted, b"gold"), (aborted, None), (committed + 1, None), (committed + 100, b"gold"), (0, None)
+    )
     result = json.loads(run_shell(f"{SEND_BACK} --json", tmp_path))
     assert result["topics"] == {"orders": 1}
     assert len(result["lost"]) == 4
 
 
-def test_the_page_of_the_group_leads_to_its_committed_letters(klamm: Kit) -> None:
-    write_letters((0, b"tea"))
+def test_the_page_of_the_group_leads_to_its_committed_dead_letters(klamm: Kit) -> None:
+    write_dead_letters((0, b"tea"))
     with Producer(transactional_id="billing-1") as producer:
         producer.init_transactions()
         producer.begin_transaction()

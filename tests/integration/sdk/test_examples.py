@@ -55,9 +55,9 @@ def test_a_service_bills_two_orders_and_gives_up_on_a_third(klamm: Kit) -> None:
     for runs in (1, 2):
         assert run(example("service.py")).count("billing gold") == 1
         invoices = klamm.topic("service-invoices").wait_for(count=2 * runs)
-        letters = klamm.topic("service-orders.dead").wait_for(count=runs)
+        dead_letters = klamm.topic("service-orders.dead").wait_for(count=runs)
         assert [invoice.json["cents"] for invoice in invoices] == [350, 120] * runs
-        assert [letter.json["item"] for letter in letters] == ["gold"] * runs
+        assert [dead_letter.json["item"] for dead_letter in dead_letters] == ["gold"] * runs
 
 
 def test_a_schema_evolves_and_a_field_without_a_default_is_refused(klamm: Kit) -> None:
@@ -185,7 +185,7 @@ def test_the_web_service_bills_and_traces_each_order_across_a_database_restart(k
         assert record.json == {"order_id": order_id, "cents": 350 * quantity}
         assert f"00-{quantity:032x}-" in str(dict(record.headers)["traceparent"])
     assert database.query("shop", "SELECT count(*) FROM invoices") == [["20"]]
-    assert [letter.value for letter in klamm.topic("web-orders.dead").records()] == [b"no order"]
+    assert [dead_letter.value for dead_letter in klamm.topic("web-orders.dead").records()] == [b"no order"]
 
 
 @pytest.mark.usefixtures("database")

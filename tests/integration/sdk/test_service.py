@@ -102,13 +102,13 @@ def test_an_exit_in_the_handler_commits_only_the_records_before_it(klamm: Kit, o
 def test_a_missing_permission_ends_it_and_blames_no_record(
     klamm: Kit, orders: Consumer, transactional_id: str | None
 ) -> None:
-    letters = klamm.topic("dead")
+    dead_letters = klamm.topic("dead")
     klamm.on("Produce", topic="invoices").error("TOPIC_AUTHORIZATION_FAILED")
     with Producer(transactional_id=transactional_id) as producer, pytest.raises(TopicAuthorizationFailedError):
         orders.run(lambda order: producer.send("invoices", order.value), producer, dead_letter_topic="dead", attempts=1)
     orders.close()
     assert sum(klamm.group("billing").committed().values()) == 0
-    assert letters.records() == []
+    assert dead_letters.records() == []
 
 
 @pytest.mark.job("main-paths")
@@ -145,17 +145,17 @@ def test_an_outage_of_the_registry_uses_no_attempt(klamm: Kit, caplog: pytest.Lo
     assert caplog.text.count("service_interrupted") >= 4
 
 
-def test_the_commands_leave_out_a_letter_that_was_aborted(klamm: Kit, orders: Consumer, tmp_path: Path) -> None:
+def test_the_commands_leave_out_a_dead_letter_that_was_aborted(klamm: Kit, orders: Consumer, tmp_path: Path) -> None:
     def handle(record: ConsumerRecord) -> None:
         if record.offset == 0:
             raise LookupError
         orders.wakeup()
 
-    letters = klamm.topic("dead", partitions=1)
+    dead_letters = klamm.topic("dead", partitions=1)
     klamm.on("TxnOffsetCommit").error("ILLEGAL_GENERATION")
     with Producer(transactional_id="billing-1") as producer:
         orders.run(handle, producer, dead_letter_topic="dead", attempts=1)
-    assert len(letters.records(isolation_level="read_uncommitted")) == 2
+    assert len(dead_letters.records(isolation_level="read_uncommitted")) == 2
     assert len(json.loads(run_shell("klamm queues dead-letters billing --topic dead --json", tmp_path))) == 1
     assert "--topic" in run_shell("klamm queues dead-letters billing", tmp_path, exit_code=1)
 

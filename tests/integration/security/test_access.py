@@ -149,8 +149,8 @@ def test_the_permission_to_change_settings_gives_neither_a_login_nor_records() -
                 app.alter_configs(
                     [ConfigResource("broker", "1", {"listener.name.kafka.sasl.enabled.mechanisms": "PLAIN"})]
                 )
-            takes_letters = {"errors.deadletterqueue.group.enable": "true"}
-            admin.create_topics([NewTopic("mails", 1), NewTopic("dlq.app", 1, topic_configs=takes_letters)])
+            takes_dead_letters = {"errors.deadletterqueue.group.enable": "true"}
+            admin.create_topics([NewTopic("mails", 1), NewTopic("dlq.app", 1, topic_configs=takes_dead_letters)])
             settings = {
                 "share.auto.offset.reset": "earliest",
                 "errors.deadletterqueue.topic.name": "dlq.app",
@@ -160,15 +160,15 @@ def test_the_permission_to_change_settings_gives_neither_a_login_nor_records() -
         with (
             Producer(**as_admin) as producer,
             ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS, **as_admin) as jobs,
-            Consumer("dlq.app", auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS, **as_admin) as letters,
+            Consumer("dlq.app", auto_offset_reset="earliest", consumer_timeout_ms=WAIT_MS, **as_admin) as dead_letters,
         ):
 
-            def letter_for(value: bytes) -> bytes | None:
+            def dead_letter_for(value: bytes) -> bytes | None:
                 producer.send("mails", value).get(WAIT_S)
                 with next(jobs) as job:
                     job.reject("no")
-                return next(letters).value
+                return next(dead_letters).value
 
-            assert letter_for(b"private") is None
+            assert dead_letter_for(b"private") is None
             cluster.allow("app", "read", topic="mails")
-            assert letter_for(b"allowed") == b"allowed"
+            assert dead_letter_for(b"allowed") == b"allowed"

@@ -155,7 +155,7 @@ def test_dramatiq(admin: Admin, new_user: NewUser, without: str, expected_runs: 
     user = new_user("A Dramatiq worker", without)
     broker = KlammBroker(**user.settings)
     sender = KlammBroker(**new_user("Sending to Dramatiq").settings)
-    letters_before = admin.count_dead_letters("mails")
+    dead_letters_before = admin.count_dead_letters("mails")
     runs = []
 
     @dramatiq.actor(broker=broker, queue_name="mails", max_retries=1, min_backoff=10, max_backoff=20)
@@ -168,7 +168,7 @@ def test_dramatiq(admin: Admin, new_user: NewUser, without: str, expected_runs: 
         sender.enqueue(fail.message(), delay=10)
         worker.start()
         try:
-            wait_for(lambda: admin.count_dead_letters("mails") == letters_before + 1)
+            wait_for(lambda: admin.count_dead_letters("mails") == dead_letters_before + 1)
         finally:
             worker.stop()
     assert len(runs) == expected_runs

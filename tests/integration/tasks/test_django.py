@@ -385,7 +385,7 @@ def test_tasks_that_hang_or_crash_fail_and_harm_no_other(klamm: Kit, site: Site,
     assert output.count("said ") == 5
     assert output.count("TimeLimitExceeded: ") == output.count("WorkerLost: ") == 1
     queue.wait_drained()
-    reasons = sorted(letter.reason.partition(":")[0] for letter in queue.dead_letters())
+    reasons = sorted(dead_letter.reason.partition(":")[0] for dead_letter in queue.dead_letters())
     assert reasons == ["TimeLimitExceeded", "WorkerLost"]
     hanging, crashed = re.findall(r" with (\d+)$", output, re.MULTILINE)
     klamm.wait_until(lambda: is_gone(hanging) and is_gone(crashed))

@@ -98,7 +98,7 @@ def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker
     klamm.time.advance(days=1)
     broker.join("default", timeout=WAIT_MS)
     assert sorted(seen) == ["bad", "bad", "copied", "later"]
-    reasons = sorted(letter.reason.partition(":")[0] for letter in queue.dead_letters())
+    reasons = sorted(dead_letter.reason.partition(":")[0] for dead_letter in queue.dead_letters())
     assert reasons == ["ActorNotFound", "ValueError", "not a message of Dramatiq"]
 
 
@@ -111,8 +111,8 @@ def test_a_message_whose_retry_is_too_large_becomes_a_dead_letter(klamm: Kit, wo
 
     fail.send()
     queue.wait_drained()
-    [letter] = queue.dead_letters()
-    assert letter.delivery_count == 1 and "could not be sent" in letter.reason
+    [dead_letter] = queue.dead_letters()
+    assert dead_letter.delivery_count == 1 and "could not be sent" in dead_letter.reason
 
 
 @pytest.mark.parametrize("result", ["x" * 2_000_000, object()], ids=["too large", "not JSON"])
@@ -123,8 +123,8 @@ def test_a_result_that_cannot_be_sent_does_not_repeat_the_actor(
     charge = dramatiq.actor(lambda: result, actor_name="charge")
     (charge.message() | dramatiq.actor(print).message()).run()
     queue.wait_drained()
-    [letter] = queue.dead_letters()
-    assert letter.delivery_count == 1 and "could not be sent" in letter.reason
+    [dead_letter] = queue.dead_letters()
+    assert dead_letter.delivery_count == 1 and "could not be sent" in dead_letter.reason
 
 
 @pytest.mark.parametrize("step", ["pipeline", "on_success", "on_failure", "retry"])
@@ -243,7 +243,7 @@ def test_strict_queues_reject_what_leads_to_another_queue(klamm: Kit) -> None:
     finally:
         worker.stop()
     assert seen == ["first", "second"]
-    assert ["strict_queues" in letter.reason for letter in queue.dead_letters()] == [True] * len(forged)
+    assert ["strict_queues" in dead_letter.reason for dead_letter in queue.dead_letters()] == [True] * len(forged)
 
 
 def test_flush_deletes_due_and_delayed_messages(klamm: Kit, broker: KlammBroker) -> None:
@@ -283,8 +283,8 @@ def test_pipelines_groups_results_and_time_limits(klamm: Kit, broker: KlammBroke
     group = dramatiq.group([add.message(number, 1) for number in range(3)]).run()
     assert list(group.get_results(block=True, timeout=WAIT_MS)) == [1, 2, 3]
     broker.join("default", timeout=WAIT_MS)
-    [letter] = klamm.queue("default").dead_letters()
-    assert letter.reason.startswith("TimeLimitExceeded")
+    [dead_letter] = klamm.queue("default").dead_letters()
+    assert dead_letter.reason.startswith("TimeLimitExceeded")
 
 
 def test_prefetch_limits_a_consumer_and_its_jobs_outlive_it(klamm: Kit, broker: KlammBroker) -> None:

@@ -109,12 +109,12 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
         held.accept()
 
         assert "1 dead letter\n" in command(klamm, "klamm queues describe") and 'bad">1</td></tr>' in pages[0]
-        letters, counted, sent = commands(klamm, sample("queues-send-back"))
+        dead_letters, counted, sent = commands(klamm, sample("queues-send-back"))
         assert json.loads(command(klamm, "klamm queues list --json"))[0]["dead_letters"] == 0
-        assert r"no \x1b[2J<b>mailbox" in letters and "Nothing was changed" in counted and "1 job to mails" in sent
+        assert r"no \x1b[2J<b>mailbox" in dead_letters and "Nothing was changed" in counted and "1 job to mails" in sent
         assert "nothing to send back" in command(klamm, "klamm queues send-back mailers --execute")
-        [letter] = json.loads(command(klamm, "klamm queues dead-letters mailers --all --json"))
-        assert (letter["offset"], letter["is_sent_back"]) == (1, True)
+        [dead_letter] = json.loads(command(klamm, "klamm queues dead-letters mailers --all --json"))
+        assert (dead_letter["offset"], dead_letter["is_sent_back"]) == (1, True)
         command(klamm, "klamm queues send-back mailers --execute --again --trust-copies")
         for job in take(consumer, 2):
             assert (job.value, job.headers, job.delivery_count) == (bad.value, [("trace", b"t")], 1)
@@ -143,22 +143,22 @@ def test_only_the_dead_letters_that_were_selected_are_sent_back_or_discarded(kla
     with Admin(**settings) as admin:
         for name in ("mails", "bills"):
             admin.ensure_queue(name, partitions=1, delays=False, dead_letter_topic="dlq.shared")
-        letters = DeadLetters(admin, settings, "mails")
+        dead_letters = DeadLetters(admin, settings, "mails")
         reject("mails", "first")
-        seen = letters.send_back(execute=False).letters
+        seen = dead_letters.send_back(execute=False).dead_letters
         reject("mails", "second")
-        assert [letters.send_back(execute=True, only=seen).jobs for _ in range(2)] == [1, 0]
+        assert [dead_letters.send_back(execute=True, only=seen).jobs for _ in range(2)] == [1, 0]
 
         reject("bills", "of another queue")
-        seen = letters.plan_discard()
+        seen = dead_letters.plan_discard()
         assert [each.value for each in seen.examples] == [b"second"]
         reject("mails", "third")
         with pytest.raises(KafkaError, match="would delete them too"):
-            letters.plan_discard()
-        assert letters.plan_discard(limit=1) == seen
+            dead_letters.plan_discard()
+        assert dead_letters.plan_discard(limit=1) == seen
         with pytest.raises(KafkaError, match="was replaced"):
-            letters.discard(replace(seen, topic_id=uuid4()))
-        letters.discard(seen)
+            dead_letters.discard(replace(seen, topic_id=uuid4()))
+        dead_letters.discard(seen)
     assert [each.text for each in klamm.topic("dlq.shared").records()] == ["of another queue", "third"]
 
 
@@ -181,7 +181,7 @@ def test_a_dead_letter_waits_for_its_topic_and_the_status_says_why(klamm: Kit) -
         queue.wait_drained()
     finally:
         command(klamm, "klamm configs alter --delete-config errors.deadletterqueue.auto.create.topics.enable")
-    assert [letter.offset for letter in queue.dead_letters()] == [0]
+    assert [dead_letter.offset for dead_letter in queue.dead_letters()] == [0]
     klamm.eventually(lambda: status_has("dead letters", expected=False))
 
 
@@ -274,7 +274,7 @@ def test_a_queue_that_is_restored_with_its_topic_keeps_its_dead_letters(klamm: K
         next(consumer).reject()
     queue = Queue(klamm.core.client, "mailers")
     queue.wait_drained()
-    assert [letter.record.text for letter in queue.dead_letters()] == ["bad"]
+    assert [dead_letter.record.text for dead_letter in queue.dead_letters()] == ["bad"]
 
 
 def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topic(klamm: Kit) -> None:

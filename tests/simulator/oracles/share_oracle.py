@@ -289,23 +289,23 @@ class ShareOracle:
 
     # --- the end ---------------------------------------------------------------------------------------------
 
-    def check_end(self, required: Sequence[Record], aborted: Iterable[Record], letters: Iterable[Record]) -> None:
+    def check_end(self, required: Sequence[Record], aborted: Iterable[Record], dead_letters: Iterable[Record]) -> None:
         """`required` are the records in the log that the group had to get, and `aborted` those that it must not."""
         for record in aborted:
             if _name_of(record) in self.jobs:
                 self._report("S1", f"{_name_of(record)} was delivered under read_committed, but is aborted")
-        written = set(map(_origin_of, letters))
+        written = set(map(_origin_of, dead_letters))
         for name in map(_name_of, required):
-            job, has_letter = self.jobs.get(name, Job(name)), not written.isdisjoint((name, (*name[:2], None)))
+            job, has_dead_letter = self.jobs.get(name, Job(name)), not written.isdisjoint((name, (*name[:2], None)))
             if not job.is_accepted and not job.is_archived:
                 self._report("S3", f"{name} was skipped")
-            elif self._rules.has_dead_letters and not has_letter and self._needs_letter(job):
+            elif self._rules.has_dead_letters and not has_dead_letter and self._needs_dead_letter(job):
                 self._report("S7", f"{name} was archived, and has no dead letter")
             elif name in written and job.final_by is AcknowledgeType.ACCEPT and not self._has_seen_reset:
                 self._report("S2", f"{name} has a dead letter, though its ACCEPT was confirmed")
 
     @staticmethod
-    def _needs_letter(job: Job) -> bool:
+    def _needs_dead_letter(job: Job) -> bool:
         return job.final_by is AcknowledgeType.REJECT or not job.is_accepted
 
 
@@ -322,7 +322,7 @@ def _name_of(record: Record) -> tuple[int, int, bytes | None]:
     return record.partition, record.offset, record.value
 
 
-def _origin_of(letter: Record) -> tuple[int, int, bytes | None]:
-    headers: Mapping[str, bytes] = {header.key: header.value for header in letter.headers}
-    value = letter.value if letter.HasField("value") else None
+def _origin_of(dead_letter: Record) -> tuple[int, int, bytes | None]:
+    headers: Mapping[str, bytes] = {header.key: header.value for header in dead_letter.headers}
+    value = dead_letter.value if dead_letter.HasField("value") else None
     return int(headers["__dlq.errors.partition"]), int(headers["__dlq.errors.offset"]), value

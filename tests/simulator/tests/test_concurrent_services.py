@@ -67,11 +67,11 @@ def test_the_pauses_of_different_keys_overlap_outside_of_transactions(transactio
 
 @in_both_modes
 @pytest.mark.parametrize(("count", "every", "attempts"), [(100, 1, 4), (6, 1, 4), (100, 2, 4), (100, 1, 1)])
-def test_an_outage_costs_no_more_letters_than_without_concurrency(
+def test_an_outage_costs_no_more_dead_letters_than_without_concurrency(
     transactional_id: str | None, count: int, every: int, attempts: int
 ) -> None:
-    def letters_with(concurrency: int) -> int:
-        letters = []
+    def dead_letters_with(concurrency: int) -> int:
+        dead_letters = []
 
         async def story(shop: Shop) -> None:
             async def store(order: int) -> None:
@@ -84,16 +84,18 @@ def test_an_outage_costs_no_more_letters_than_without_concurrency(
             back_at_s = shop.world.loop.time() + 2.9
             service.start(store, concurrency=concurrency, attempts=attempts)
             await service.stop_at(count if concurrency > 1 else min(count, 12))
-            letters.extend(await shop.dead_offsets())
+            dead_letters.extend(await shop.dead_offsets())
 
         play(story)
-        return len(letters)
+        return len(dead_letters)
 
-    assert letters_with(50) <= letters_with(1) > 0
+    assert dead_letters_with(50) <= dead_letters_with(1) > 0
 
 
 @in_both_modes
-def test_a_lasting_outage_ends_it_only_after_each_letter_has_had_its_own_attempts(transactional_id: str | None) -> None:
+def test_a_lasting_outage_ends_it_only_after_each_dead_letter_has_had_its_own_attempts(
+    transactional_id: str | None,
+) -> None:
     async def story(shop: Shop) -> None:
         await shop.order(range(60), keys=60)
         service = await shop.service(transactional_id)
@@ -210,7 +212,7 @@ def test_without_dead_letters_it_commits_up_to_an_unreadable_record(transactiona
 
 @in_both_modes
 @pytest.mark.parametrize("is_outage", [True, False])
-def test_successes_from_before_an_outage_permit_no_further_letters(
+def test_successes_from_before_an_outage_permit_no_further_dead_letters(
     transactional_id: str | None, is_outage: bool
 ) -> None:
     async def story(shop: Shop) -> None:

@@ -189,8 +189,8 @@ def test_batches_suit_the_topic_and_a_partial_append_is_completed(
 
 def test_a_backup_copies_dead_letters_before_their_jobs(tmp_path: Path) -> None:
     async def test(me: Operator) -> None:
-        letters = NewTopic("rejected", 1, 1, topic_configs={"errors.deadletterqueue.group.enable": "true"})
-        await me.admin.create_topics([letters])
+        dead_letters = NewTopic("rejected", 1, 1, topic_configs={"errors.deadletterqueue.group.enable": "true"})
+        await me.admin.create_topics([dead_letters])
         said: list[str] = []
         await back_up(tmp_path, (), said.append, **me.settings)
         assert [each.partition(":")[0] for each in said] == ["rejected", "orders"]

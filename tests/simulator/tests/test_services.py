@@ -100,21 +100,21 @@ def test_a_refused_result_is_blamed_on_its_own_record(transactional_id: str | No
 
 
 @in_both_modes
-def test_the_letter_of_a_record_that_is_too_large_has_its_address(transactional_id: str | None) -> None:
+def test_the_dead_letter_of_a_record_that_is_too_large_has_its_address(transactional_id: str | None) -> None:
     async def story(shop: Shop) -> None:
         await shop.order([0, b"?" * RECORD_BYTES_MAX, 2])
         service = await shop.service(transactional_id)
         service.start()
         await service.stop_at(3)
-        [letter] = await shop.read("dead")
-        assert letter.value is None and dead_letter_headers.COPY_MISSING in dict(letter.headers)
+        [dead_letter] = await shop.read("dead")
+        assert dead_letter.value is None and dead_letter_headers.COPY_MISSING in dict(dead_letter.headers)
         assert await shop.dead_offsets() == [1]
 
     play(story)
 
 
 @in_both_modes
-def test_a_letter_that_cannot_be_written_ends_the_service(transactional_id: str | None) -> None:
+def test_a_dead_letter_that_cannot_be_written_ends_the_service(transactional_id: str | None) -> None:
     async def story(shop: Shop) -> None:
         await shop.order([b"?", 1])
         service = await shop.service(transactional_id)
@@ -441,7 +441,9 @@ def test_a_handler_can_give_up_at_once_and_the_log_quotes_no_record(caplog: pyte
         service.run(refuse, attempts=2, max_consecutive_failures=2)
         await service.stop_at(4)
         assert shop.calls == [0, 1, 3, 3]
-        assert ["41111111" in repr(origin_of(letter.headers)) for letter in await shop.read("dead")] == [True] * 4
+        assert ["41111111" in repr(origin_of(dead_letter.headers)) for dead_letter in await shop.read("dead")] == [
+            True
+        ] * 4
 
     play(story)
     assert "ValueError" in caplog.text

@@ -109,8 +109,8 @@ async def delete_records(world: ShareWorld) -> None:
             world.deleted_below[number] = max(offset, world.deleted_below.get(number, 0))
 
 
-async def refuse_letters(world: ShareWorld) -> None:
-    """For some time the dead-letter topic takes no letters."""
+async def refuse_dead_letters(world: ShareWorld) -> None:
+    """For some time the dead-letter topic refuses writes."""
     key, value, usual = world.random.choice(
         (("errors.deadletterqueue.group.enable", "false", "true"), ("max.message.bytes", "100", None))
     )
@@ -169,5 +169,5 @@ async def unclean(world: ShareWorld) -> None:
 
 STRIKES: Final[dict[str, Callable[[Any], Awaitable[None]]]] = transaction_faults.STRIKES | {
     fault.__name__: fault
-    for fault in (crash_member, outrun, strand, reset, delete_records, refuse_letters, damage, unclean)
+    for fault in (crash_member, outrun, strand, reset, delete_records, refuse_dead_letters, damage, unclean)
 }

@@ -41,8 +41,8 @@ from simulator.worlds.transactions import TransactionWorld, play_in
 
 FAULTS: Final = (
     *("move", "move", "usurp", "usurp", "depose", "depose", "kill", "kill", "kill_all", "cut", "cut_controller"),
-    *("lag", "calm", "clean", "crash_member", "reset", "delete_records", "refuse_letters", "damage", "unclean"),
-    *("outrun", "outrun", "strand", "refuse_letters", "unclean"),
+    *("lag", "calm", "clean", "crash_member", "reset", "delete_records", "refuse_dead_letters", "damage", "unclean"),
+    *("outrun", "outrun", "strand", "refuse_dead_letters", "unclean"),
 )
 _PLAYED_S_MAX: Final = 6.0
 _DRAINED_WITHIN_S: Final = 10.0

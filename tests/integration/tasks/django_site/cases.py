@@ -23,7 +23,7 @@ pytestmark = pytest.mark.django_db
 
 def reasons(queue):
     queue.wait_drained()
-    return [letter.reason for letter in queue.dead_letters()]
+    return [dead_letter.reason for dead_letter in queue.dead_letters()]
 
 
 def test_attempts_signals_and_results(klamm, queue, has_results):

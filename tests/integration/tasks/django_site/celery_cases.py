@@ -86,8 +86,8 @@ def test_only_the_listed_errors_are_not_retried(queue, settings):
     add.enqueue(1, 2, failures=1)
     assert statuses() == ["READY", "SUCCESSFUL"]
     queue.wait_drained()
-    [letter] = queue.dead_letters()
-    assert "DoesNotExist" in letter.reason
+    [dead_letter] = queue.dead_letters()
+    assert "DoesNotExist" in dead_letter.reason
 
 
 def test_an_id_is_saved_before_its_task_runs(queue, has_results):

@@ -67,7 +67,7 @@ async def until(leader: ShareLeader, condition: Callable[[Progress], object], to
         await asyncio.sleep(0.002)
 
 
-async def letters(leader: ShareLeader) -> list[Record]:
+async def dead_letters(leader: ShareLeader) -> list[Record]:
     found: list[Record] = []
     while True:
         request = ReadRequest(topic="dlq.t", offset=len(found), max_records=10_000)
@@ -76,8 +76,8 @@ async def letters(leader: ShareLeader) -> list[Record]:
         found += more
 
 
-def facts(letter: Record) -> dict[str, str]:
-    return {header.key.removeprefix("__dlq.errors."): header.value.decode() for header in letter.headers}
+def facts(dead_letter: Record) -> dict[str, str]:
+    return {header.key.removeprefix("__dlq.errors."): header.value.decode() for header in dead_letter.headers}
 
 
 def problems(leader: ShareLeader) -> list[str]:
@@ -92,10 +92,14 @@ async def test_a_copy_has_the_record_with_its_own_headers_and_the_reason(leader:
     await produce(leader, b"k", None, ("trace", b"17"), ("empty", None), ("__dlq.errors.topic", b"forged"))
     (await reject_all(leader, "no such user")).close()
     await until(leader, lambda it: not it.lag)
-    (letter,) = await letters(leader)
-    assert (letter.key, letter.HasField("value"), letter.headers[1].HasField("value")) == (b"k", False, False)
-    assert [header.key for header in letter.headers].count("__dlq.errors.topic") == 1
-    assert facts(letter) == {
+    (dead_letter,) = await dead_letters(leader)
+    assert (dead_letter.key, dead_letter.HasField("value"), dead_letter.headers[1].HasField("value")) == (
+        b"k",
+        False,
+        False,
+    )
+    assert [header.key for header in dead_letter.headers].count("__dlq.errors.topic") == 1
+    assert facts(dead_letter) == {
         "trace": "17",
         "earlier.topics": "forged",
         "empty": "",
@@ -109,12 +113,12 @@ async def test_a_copy_has_the_record_with_its_own_headers_and_the_reason(leader:
 
 
 @with_share_leader()
-async def test_many_letters_without_copies_are_written_in_batches_that_fit(leader: ShareLeader) -> None:
+async def test_many_dead_letters_without_copies_are_written_in_batches_that_fit(leader: ShareLeader) -> None:
     await prepare(leader, copies=False, max_message_bytes="2000", **FIT)
     await leader.fill(300)
     await reject_all(leader)
     await until(leader, lambda it: not it.lag)
-    seen = [(facts(it)["offset"], facts(it)["message"], it.HasField("value")) for it in await letters(leader)]
+    seen = [(facts(it)["offset"], facts(it)["message"], it.HasField("value")) for it in await dead_letters(leader)]
     assert seen == [(str(offset), REJECTED, False) for offset in range(300)]
 
 
@@ -130,7 +134,7 @@ async def test_records_wait_for_an_unfit_topic_and_the_reason_is_shown(leader: S
     leader.broker.cluster.configure("dlq.t", **FIT)
     await leader.replay()
     await until(leader, lambda it: not it.lag and not it.problem)
-    assert ([letter.value for letter in await letters(leader)], problems(leader)) == ([b"0", b"1"], [])
+    assert ([dead_letter.value for dead_letter in await dead_letters(leader)], problems(leader)) == ([b"0", b"1"], [])
 
 
 @pytest.mark.rules("S7")
@@ -146,7 +150,7 @@ async def test_a_copy_that_is_too_large_waits_and_holds_no_other_up(leader: Shar
     leader.broker.cluster.configure("dlq.t", max_message_bytes="3000")
     await leader.replay()
     await until(leader, lambda it: not it.lag)
-    assert [letter.value for letter in await letters(leader)] == [*values[1:], values[0]]
+    assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [*values[1:], values[0]]
 
 
 @pytest.mark.rules("S7")
@@ -159,12 +163,12 @@ async def test_a_copy_is_sent_again_if_the_topics_leader_learns_of_a_higher_limi
     await until(leader, lambda it: it.problem)
     await leader.replay()
     await until(leader, lambda it: not it.lag)
-    assert [letter.value for letter in await letters(leader)] == [value]
+    assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [value]
 
 
 @pytest.mark.rules("S7")
 @with_share_leader()
-async def test_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(leader: ShareLeader) -> None:
+async def test_a_new_leader_writes_the_dead_letters_and_says_if_the_record_is_gone(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
     await leader.fill(1)
     await leader.fill(1)
@@ -173,7 +177,7 @@ async def test_a_new_leader_writes_the_letters_and_says_if_the_record_is_gone(le
     assert "next reads" in (await until(leader, lambda it: it.archiving)).problem
     await leader.member("a").acquire(LIMITS._replace(max_wait_ms=1))
     await until(leader, lambda it: not it.lag)
-    gone, kept = await letters(leader)
+    gone, kept = await dead_letters(leader)
     assert (gone.HasField("value"), "deleted" in facts(gone)["copy.missing"]) == (False, True)
     assert (kept.value, facts(kept)["message"], "copy.missing" in facts(kept)) == (b"0", EXHAUSTED, False)
 
@@ -186,7 +190,7 @@ async def test_a_missing_topic_is_created_if_the_brokers_allow_it(leader: ShareL
     assert "does not exist" in (await until(leader, lambda it: it.problem)).problem
     leader.configure(errors_deadletterqueue_auto_create_topics_enable=True)
     await until(leader, lambda it: not it.lag)
-    assert len(await letters(leader)) == 1
+    assert len(await dead_letters(leader)) == 1
 
 
 @with_share_leader()
@@ -213,13 +217,13 @@ async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(l
         await produce(leader, b"key", b"value", ("card", b"1234"))
         await reject_all(leader, member=member)
         await until(leader, lambda it: not it.lag)
-    seen = [(it.key, it.value, "card" in facts(it), "copy.missing" in facts(it)) for it in await letters(leader)]
+    seen = [(it.key, it.value, "card" in facts(it), "copy.missing" in facts(it)) for it in await dead_letters(leader)]
     assert seen == [(b"", b"", False, True)] * 3 + [(b"key", b"value", True, False)]
 
 
 @pytest.mark.hole("42-dead-letter-topic")
 @with_share_leader()
-async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it(
+async def test_dead_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it(
     leader: ShareLeader,
 ) -> None:
     leader.configure(
@@ -235,12 +239,12 @@ async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_o
     assert "dlq.t" not in leader.broker.cluster.image.topics
     await leader.add_acl(ANN, Operation.CREATE, "dlq.t")
     await until(leader, lambda it: not it.lag)
-    assert len(await letters(leader)) == 1
+    assert len(await dead_letters(leader)) == 1
 
 
 @pytest.mark.work_for_users("Writing a dead letter")
 @with_share_leader()
-async def test_letters_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
+async def test_dead_letters_are_compressed_and_count_against_the_quota_of_their_author(leader: ShareLeader) -> None:
     await prepare(leader, **FIT)
     leader.configure(errors_deadletterqueue_topic_name_author=ADMIN)
     await produce(leader, None, bytes(100_000))
@@ -250,4 +254,4 @@ async def test_letters_are_compressed_and_count_against_the_quota_of_their_autho
     user, _, _, charged_bytes = admit.call_args.args
     assert user == "admin"
     assert leader.broker.replica_manager.partitions.by_name["dlq.t", 0].log.size_bytes == charged_bytes < 1_000
-    assert [letter.value for letter in await letters(leader)] == [bytes(100_000)]
+    assert [dead_letter.value for dead_letter in await dead_letters(leader)] == [bytes(100_000)]

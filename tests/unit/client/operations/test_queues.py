@@ -31,7 +31,7 @@ def headers(offset: object = 7, topic: str = "mails") -> list[tuple[str, bytes |
     return [("trace", b"t"), *((f"__dlq.errors.{name}", str(text).encode()) for name, text in texts.items())]
 
 
-def letter(offset: int, value: bytes | None = b"job", topic: str = "mails") -> DeadLetter:
+def dead_letter(offset: int, value: bytes | None = b"job", topic: str = "mails") -> DeadLetter:
     record = ConsumerRecord("dlq.g", 0, 0, offset, 1, 0, None, value, headers(offset, topic), None, -1, -1, -1)
     if value is None:
         record = record._replace(headers=record.headers[1:])
@@ -54,10 +54,10 @@ class FakeProducer:
         self.done.append((group, *offsets.values()))
 
 
-def send(producer: FakeProducer, letters: list[DeadLetter], until: int = 0, **options: Any) -> list[LostJobError]:
-    def read(on_letter: Any) -> None:
-        for each in letters:
-            on_letter(each)
+def send(producer: FakeProducer, dead_letters: list[DeadLetter], until: int = 0, **options: Any) -> list[LostJobError]:
+    def read(on_dead_letter: Any) -> None:
+        for each in dead_letters:
+            on_dead_letter(each)
 
     sender = Sender(cast(Producer, producer), "g", {TopicPartition("dlq.g", 0): until})
     job = partial(job_of, partitions=[TopicPartition("mails", 0)], originals=lambda *_: None, trust_copies=True)
@@ -69,56 +69,56 @@ def test_the_headers_name_the_job() -> None:
     assert [origin_of(each) for each in ([], headers("x"), headers(2**63))] == [None] * 3
 
 
-ORIGINAL = letter(1).record._replace(topic="mails", headers=[("trace", b"t")])
+ORIGINAL = dead_letter(1).record._replace(topic="mails", headers=[("trace", b"t")])
 
 
 def find(dead: DeadLetter, original: ConsumerRecord | None, *, trust_copies: bool = False) -> ConsumerRecord:
     return job_of(dead, [TopicPartition("mails", 0)], lambda *_: original, trust_copies=trust_copies)
 
 
-def test_the_original_is_sent_if_the_letter_equals_it_or_has_no_copy() -> None:
-    assert find(letter(1), ORIGINAL) is ORIGINAL
-    assert find(letter(1, None), ORIGINAL) is ORIGINAL
-    assert find(letter(1, None), ORIGINAL, trust_copies=True) is ORIGINAL
-    earlier_letter = letter(5, topic="orders").record
-    assert find(letter(1), earlier_letter) is earlier_letter
+def test_the_original_is_sent_if_the_dead_letter_equals_it_or_has_no_copy() -> None:
+    assert find(dead_letter(1), ORIGINAL) is ORIGINAL
+    assert find(dead_letter(1, None), ORIGINAL) is ORIGINAL
+    assert find(dead_letter(1, None), ORIGINAL, trust_copies=True) is ORIGINAL
+    earlier_dead_letter = dead_letter(5, topic="orders").record
+    assert find(dead_letter(1), earlier_dead_letter) is earlier_dead_letter
 
 
-@pytest.mark.hole("56-forged-letter")
+@pytest.mark.hole("56-forged-dead-letter")
 @pytest.mark.parametrize("change", [{"value": b"other"}, {"value": None}, {"key": b""}, {"headers": []}, None])
 def test_a_copy_needs_trust_if_its_original_differs_or_is_gone(change: dict[str, Any] | None) -> None:
     original = None if change is None else ORIGINAL._replace(**change)
     with pytest.raises(UnverifiedCopyError):
-        find(letter(1), original)
-    job = find(letter(1), original, trust_copies=True)
+        find(dead_letter(1), original)
+    job = find(dead_letter(1), original, trust_copies=True)
     assert (job.key, job.value, job.headers) == (None, b"job", [("trace", b"t")])
 
 
 def test_a_copy_that_has_only_headers_is_compared_too() -> None:
-    dead = letter(1)._replace(record=letter(1).record._replace(value=None))
+    dead = dead_letter(1)._replace(record=dead_letter(1).record._replace(value=None))
     with pytest.raises(UnverifiedCopyError):
         find(dead, ORIGINAL)
 
 
 def test_even_a_trusted_copy_goes_only_to_a_partition_that_the_group_reads() -> None:
     with pytest.raises(LostJobError, match="does not read this partition"):
-        find(letter(1, topic="payments"), ORIGINAL, trust_copies=True)
-    elsewhere = letter(1)._replace(origin=letter(1).origin._replace(partition=7))
+        find(dead_letter(1, topic="payments"), ORIGINAL, trust_copies=True)
+    elsewhere = dead_letter(1)._replace(origin=dead_letter(1).origin._replace(partition=7))
     with pytest.raises(LostJobError, match="mails-7"):  # the producer's error could not be passed over
         find(elsewhere, ORIGINAL, trust_copies=True)
 
 
 def test_sending_stops_at_a_lost_job_and_keeps_what_it_has_done() -> None:
-    letters = [letter(0), letter(1, None), letter(2)]
+    dead_letters = [dead_letter(0), dead_letter(1, None), dead_letter(2)]
     with pytest.raises(LostJobError, match="mails-0 at offset 1: the dead letter has no copy"):
-        send(producer := FakeProducer(), letters)
+        send(producer := FakeProducer(), dead_letters)
     assert producer.done == [b"job", ("klamm-sent-back.g", 1), "commit"]
-    assert len(send(producer := FakeProducer(), letters, skip_lost=True)) == 1
+    assert len(send(producer := FakeProducer(), dead_letters, skip_lost=True)) == 1
     assert producer.done == [b"job", b"job", ("klamm-sent-back.g", 3), "commit"]
 
 
 def test_sending_some_again_does_not_forget_that_later_ones_were_sent() -> None:
-    send(producer := FakeProducer(), [letter(0), letter(1)], until=2, limit=1)
+    send(producer := FakeProducer(), [dead_letter(0), dead_letter(1)], until=2, limit=1)
     assert producer.done == [b"job", ("klamm-sent-back.g", 2), "commit"]
 
 

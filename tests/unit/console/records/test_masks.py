@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from klamm.console.records.masks import ALL, HIDDEN, Mask, TopicMask, hide, mask_of, mask_of_record
-from klamm.proto.dead_letter_headers import letter_headers
+from klamm.proto.dead_letter_headers import dead_letter_headers
 
 
 @pytest.mark.parametrize(
@@ -55,5 +55,7 @@ def test_a_mask_covers_delayed_records_and_dead_letters_of_dead_letters() -> Non
     assert not mask_of("pay.other", masks).value
     headers: list[tuple[str, bytes | None]] = []
     for topic in ("pay.ladder", "dlq.first", "dlq.second"):
-        headers = letter_headers(headers, topic=topic, partition=0, offset=0, group_id="g", delivery_count=1, reason="")
+        headers = dead_letter_headers(
+            headers, topic=topic, partition=0, offset=0, group_id="g", delivery_count=1, reason=""
+        )
         assert mask_of_record("dlq.next", headers, masks).value == {"sum"}
