@@ -1,9 +1,11 @@
-"""A controller while it is the active one: from winning the Raft leadership until it loses it.
+"""The work of the active controller: it accepts commands and proposes them to Raft.
 
 A Raft leader becomes active once its BecomeController command has been applied. From then on its epoch (the Raft term)
-is in the image, and every state machine rejects commands of earlier epochs. Only the active controller takes commands.
-It adds what the state machine may not choose for itself (time, epoch, randomness, topic ids, which brokers are alive)
-and proposes them. The decision is made when the command is committed.
+is in the image, and every state machine rejects commands of earlier epochs.
+
+The state machine must be deterministic, so the active controller *stamps* each command with everything that is not: the
+time, the epoch, random values, topic ids, and which brokers are alive. The command is decided only when it is
+committed.
 """
 
 from __future__ import annotations
@@ -57,15 +59,15 @@ from .state_machine import MetadataStateMachine
 logger = logging.getLogger(__name__)
 
 PROPOSALS_MAX: Final = 1_000
-"""Limit of commands in progress. More are rejected, so that memory stays bounded if the quorum is stuck."""
+"""The most commands that may be in progress. More are rejected, so that memory stays bounded if the quorum is stuck."""
 PROPOSE_TIMEOUT_MS: Final = 2_000
-"""For commands whose response is not needed: they are committed even if that takes longer."""
+"""The default time to wait for a command. It may still be committed after the wait has ended."""
 PROPOSE_TIMEOUT_MS_MAX: Final = 30_000
-"""For the others. A leader that cannot reach a majority steps down sooner, which ends their wait."""
+"""The longest time to wait for a command. The wait ends sooner if the leader loses its majority and steps down."""
 _COMMITS_TIMED: Final = 100
 
 VOTER_CHANGES: Final = frozenset({"add_controller", "remove_controller"})
-"""These change the quorum itself. They are no commands of the metadata log."""
+"""The commands that change the quorum itself. Raft handles them, and they do not enter the metadata log."""
 
 INTERNAL_COMMANDS: Final = frozenset(
     {"become_controller", "fence_brokers", "unfence_broker", "elect_by_logs", "depose_leaders", "controller_file"}
@@ -94,7 +96,7 @@ class Raft(Protocol):
 
 
 class ActiveController:
-    """Lives on one event loop."""
+    """Accepts commands while this controller is active. It must be used from a single event loop."""
 
     def __init__(
         self,
@@ -113,9 +115,10 @@ class ActiveController:
         damaged_replicas: Callable[[], Container[tuple[str, int, int]]] = frozenset,
         best_logs: Callable[[ElectLeadersCommand], ElectByLogsCommand] = lambda _: ElectByLogsCommand(),
     ) -> None:
-        """Creates the controller. `file_settings` are the settings of the whole cluster in this controller's file.
+        """Creates the controller, which is not active yet.
 
-        `first_users` can log in from the start, if this is the first active controller of a new cluster.
+        :param file_settings: the cluster-wide settings in this controller's configuration file
+        :param first_users: returns the users to create, if this becomes the first active controller of a new cluster
         """
         self._node_id = node_id
         self._raft = raft
@@ -136,7 +139,7 @@ class ActiveController:
         self._started_ms = clock.wall_ms()
         machine.on_records = self._audit
         self._mutations = MutationQuota()
-        self._epoch: ControllerEpoch | None = None  # while active
+        self._epoch: ControllerEpoch | None = None  # None unless this controller is active
         self._becoming: asyncio.Task[None] | None = None
         self._under_way = 0
         self.commit_seconds: Final[deque[float]] = deque(maxlen=_COMMITS_TIMED)
@@ -149,7 +152,7 @@ class ActiveController:
 
     @property
     def image(self) -> MetadataImage:
-        """The committed metadata, as far as they are applied here."""
+        """The committed metadata that this controller has applied."""
         return self._machine.image
 
     @property
@@ -164,7 +167,7 @@ class ActiveController:
             self._becoming = asyncio.create_task(self._become_active(term), name="become-controller")
 
     async def stop(self) -> None:
-        """Takes no more commands."""
+        """Resigns, and ends the background tasks."""
         becoming = self._becoming
         self._resign()
         if becoming is not None:
@@ -172,13 +175,13 @@ class ActiveController:
         await self.history.stop()
 
     async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse:
-        """Carries out a command that came from outside."""
+        """Checks a command from a broker or a client, proposes it, and returns its response."""
         kind = command.WhichOneof("command")
         if kind is None or kind in INTERNAL_COMMANDS:
             return self._refused(ErrorCode.INVALID_REQUEST, f"command {kind or 'of unknown kind'} is not accepted")
         if len(command.request_id) != 16:
             return self._refused(ErrorCode.INVALID_REQUEST, "request_id must be 16 bytes")
-        if not self.is_active:  # its rules of access may be old, or not even loaded: it must not refuse by them
+        if not self.is_active:  # its ACLs may be outdated or not loaded yet, so it must not check permissions
             return self._refused(ErrorCode.NOT_CONTROLLER)
         missing = missing_permission(command, self._machine.image, self._authorization)
         if missing is not None:
@@ -251,8 +254,8 @@ class ActiveController:
     def _audit(self, entry: bytes, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
         """Writes the changes of a command to the audit log.
 
-        Every controller logs each change, so that none is missed when the active one fails. What it applies again after
-        a start is in its log already.
+        Every controller logs each change, so that none is missed when the active one fails. Commands that are replayed
+        after a restart are skipped, because they were logged before.
         """
         command = Command.FromString(entry)
         if command.time_ms >= self._started_ms or self.is_active:
@@ -263,7 +266,7 @@ class ActiveController:
         if getattr(command, str(command.WhichOneof("command"))).controller_id < 0:
             return self._refused(ErrorCode.INVALID_REQUEST, "the id of a controller is at least 0")
         change = _voter_change(command)
-        # Before it is done: it makes no record, and the client need not wait for its end.
+        # Audit the request now: the change creates no metadata record, and the client may not wait until it is done.
         fields = {"command": command.WhichOneof("command"), "controller_id": change.voter.node_id}
         log_change(command.principal, command.client_host, "controllers_requested", fields)
         try:
@@ -307,7 +310,7 @@ class ActiveController:
             command.replace_secret.secret = secrets.token_bytes(SECRET_BYTES)
 
     async def _publish_file_settings(self) -> None:
-        """Brings the settings from files up to date: this controller's, and those of unregistered brokers."""
+        """Stores this controller's file settings in the metadata, and removes those of unregistered brokers."""
         own = ControllerFileCommand(settings=self._file_settings)
         while file_records(self.image, CONTROLLER_FILE_NAME, self._file_settings):
             response = await self.propose(Command(request_id=uuid.uuid4().bytes, controller_file=own))
@@ -327,7 +330,8 @@ class ActiveController:
             if users := [user.to_message() for user in self._first_users()]:
                 command.become_controller.first_users.extend(users)
                 command.become_controller.proposed_secret = secrets.token_bytes(SECRET_BYTES)
-        elif self.image.scram_credentials and not self.image.secret:  # after a restore
+        # A restore brings back the users, but not the secret.
+        elif self.image.scram_credentials and not self.image.secret:
             command.become_controller.proposed_secret = secrets.token_bytes(SECRET_BYTES)
         while self._raft.role is RaftRole.LEADER and self._raft.term == term:
             command.time_ms = self._clock.wall_ms()
@@ -405,10 +409,10 @@ def _voter_change(command: Command) -> VoterChange:
 
 
 def _owned_id(command: Command) -> bytes:
-    """Returns a request id that nobody else can have, and that belongs to this command alone.
+    """Returns a request id that is a hash of the whole command, including its user.
 
-    The answer to a repeated id is the remembered one. Clients choose their ids, so one of them could otherwise learn
-    the answer to somebody else's command, or prevent it.
+    A repeated id gets the remembered response. Clients choose their own ids, so without this, one client could read the
+    response to another's command, or keep that command from running.
     """
     contents = Command()
     contents.CopyFrom(command)

@@ -1,8 +1,8 @@
 """Tracks which brokers are alive, and decides what the active controller should propose as a result (KIP-631).
 
 Pure: events and the time go in, responses and proposals come out. A proposal takes effect only when it is committed and
-visible in the image. Until then it is pending. There is one pending proposal per broker, and it is repeated if nothing
-comes of it.
+visible in the metadata image. Until then it is pending. Each broker has at most one pending proposal, which is repeated
+if it has no effect.
 
     a broker is alive       from its registration, heartbeat or report of a stall until `session_timeout_ms` later, or
                             until `crash_grace_ms` after its stream broke, whichever is sooner; there is no grace if its
@@ -15,7 +15,7 @@ comes of it.
                             active broker has seen that (rule 26)
 
 A controller that becomes active knows nothing about earlier sessions, so every unfenced broker gets a full timeout
-before it is fenced. A new process may take over a broker's id sooner (`NO_CONTACT_GRACE_MS`).
+before it is fenced. A new process may register under a broker's id before that timeout ends (`NO_CONTACT_GRACE_MS`).
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from ..proto.identifiers import BrokerEpoch, BrokerId, MetadataOffset
 SESSION_TIMEOUT_MS: Final = 2_000
 CRASH_GRACE_MS: Final = 250
 NO_CONTACT_GRACE_MS: Final = 5_000
-"""How long a broker that this controller has never heard from blocks its id for a new process.
+"""How long the id of a broker stays reserved if this controller has never heard from that broker.
 
-If a combined node is killed, its controller restarts together with the broker, and believes that the broker's former
-process is alive. With a long session timeout, the new process would give up (`DUPLICATE_TIMEOUT_MS` in
-broker/membership/lifecycle.py) and end the node, at every start.
+When a combined node is killed, its controller restarts together with the broker, and assumes that the broker's previous
+process is still alive. With a long session timeout, the new process would give up registering (`DUPLICATE_TIMEOUT_MS`
+in broker/membership/lifecycle.py) and stop the node, at every start.
 """
 PROPOSAL_RETRY_MS: Final = 1_000
 """A proposal without a result is repeated after this time."""
@@ -86,18 +86,18 @@ class _Session:
     broker_epoch: BrokerEpoch
     last_contact_ms: int
     broken_since_ms: int | None = None
-    is_port_closed: bool = False  # since then
-    stalled_ms: int = 0  # by how much reports of a stall have extended the session since the last heartbeat
-    metadata_end_offset: MetadataOffset | None = None  # None: not heard from yet
+    is_port_closed: bool = False  # a connection to its port was refused after the stream broke
+    stalled_ms: int = 0  # how much stall reports have extended the session since the last heartbeat
+    metadata_end_offset: MetadataOffset | None = None  # how much it has replayed; None before its first heartbeat
     want_shutdown: bool = False
-    want_fence: bool = True  # until it says otherwise
+    want_fence: bool = True  # a new registration stays fenced until a heartbeat asks otherwise
     propose_again_ms: int | None = None  # None: no proposal is pending
-    leaders_checked: MetadataImage | None = None  # the image in which it still had leaderships to hand over
-    shutdown_offset: MetadataOffset | None = None  # the offset at which it had none left
+    leaders_checked: MetadataImage | None = None  # the last image that was searched for leaderships to hand over
+    shutdown_offset: MetadataOffset | None = None  # the metadata offset at which it had handed over all of them
 
 
 class BrokerSessions:
-    """The sessions with one active controller. Between `became_active` and `resigned` it holds the current image."""
+    """The sessions of all brokers with this controller. There are none unless it is the active controller."""
 
     def __init__(self, *, session_timeout_ms: int = SESSION_TIMEOUT_MS, crash_grace_ms: int = CRASH_GRACE_MS) -> None:
         self._session_timeout_ms = session_timeout_ms
@@ -117,7 +117,7 @@ class BrokerSessions:
         return max(1, min(100, self._crash_grace_ms // 4 or 1, self._session_timeout_ms // 16))
 
     def became_active(self, image: MetadataImage, now_ms: int) -> None:
-        """Begins the sessions when this controller becomes active. `image` holds its BecomeController."""
+        """Begins the sessions when this controller becomes active. `image` includes its BecomeController command."""
         self._image = image
         self._last_tick_ms = now_ms
         self._sessions = {
@@ -158,7 +158,7 @@ class BrokerSessions:
         want_fence: bool,
         now_ms: int,
     ) -> HeartbeatResult:
-        """Processes a heartbeat: the broker is alive, and says what it wants. Call `tick` afterwards."""
+        """Renews a broker's session, and notes whether it wants to be fenced or to stop. Call `tick` afterwards."""
         refused = self._refusal(broker_id, broker_epoch)
         if refused is not None:
             return HeartbeatResult(refused)
@@ -188,10 +188,12 @@ class BrokerSessions:
         )
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
-        """Notes that the broker is alive, but too busy for heartbeats. This keeps it in, but never brings it back.
+        """Extends the session of a broker that is alive, but too busy to send heartbeats.
 
-        Returns True once for each stall that reaches half a session. Shorter ones are harmless: a broker that is still
-        looking for the active controller reports, too.
+        Unlike a heartbeat, such a report cannot revive an expired session or unfence a broker.
+
+        Returns True once for each stall that lasts half the session timeout. Shorter stalls are harmless: a broker also
+        sends these reports while it is looking for the active controller.
         """
         session = self._sessions.get(broker_id)
         if self._image is None or session is None or session.broker_epoch != broker_epoch:
@@ -224,9 +226,7 @@ class BrokerSessions:
             session.propose_again_ms = min(session.propose_again_ms, now_ms + FAILED_PROPOSAL_RETRY_MS)
 
     def is_alive(self, broker_id: BrokerId, now_ms: int) -> bool:
-        """Returns True if the latest registration of this broker has a session: no other process can register under its
-        id.
-        """
+        """Returns True if this broker has a live session, so that no other process may register under its id."""
         session = self._sessions.get(broker_id)
         if session is None or self._image is None:
             return False
@@ -286,7 +286,7 @@ class BrokerSessions:
         return None
 
     def _forgive_stall(self, now_ms: int) -> None:
-        """Extends the sessions by the time in which this process itself was stalled: the heartbeats are waiting."""
+        """Extends the sessions by the time that this controller was stalled, because heartbeats may be unread."""
         stalled_ms = 0 if self._last_tick_ms is None else now_ms - self._last_tick_ms
         self._last_tick_ms = now_ms
         if stalled_ms < self._session_timeout_ms // 2:
@@ -326,7 +326,7 @@ def _caught_up(broker: BrokerRegistration, session: _Session) -> bool:
 
 
 def _has_leaderships_to_hand_over(image: MetadataImage, broker_id: BrokerId) -> bool:
-    """Returns True if it leads a partition with another active replica, which may still join the ISR."""
+    """Returns True if the broker leads a partition that has another active replica, even one outside the ISR."""
     return any(
         partition.leader == broker_id
         and any(replica != broker_id and image.is_active(replica) for replica in partition.replicas)

@@ -5,11 +5,12 @@ resumes at its offset, and skips the records that it already has; a snapshot rep
 task passes each new image to the broker, one at a time and in order. Changes that were committed while the broker was
 busy arrive together. `image` is always one that the broker has applied, which is what rule 20 relies on.
 
-A starting broker does not apply images from before its registration: in those it may still lead partitions that others
-lead now, or lack replicas that it has again. The first image that it applies contains its own registration.
+A starting broker does not apply images from before its registration. They may show it as the leader of partitions that
+others lead now, or omit replicas that have since been assigned to it again.
 
-It tells the controllers how far it has seen the metadata, also in earlier runs, and they send nothing if they have less
-(rule 43). A broker that has no note of that compares the first image with its logs instead.
+The broker tells the controllers the newest metadata offset that it has seen, even in an earlier run. Controllers that
+are behind that offset send nothing (rule 43). If the broker has no stored offset, it compares the first image with the
+leader epochs in its logs instead.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class MetadataGapError(KafkaError):
 
 
 class MetadataFollower:
-    """Keeps the broker's metadata image up to date. Lives on one event loop."""
+    """Keeps the broker's metadata image up to date. It must be used from a single event loop."""
 
     def __init__(
         self,
@@ -57,12 +58,13 @@ class MetadataFollower:
         before_image: Callable[[MetadataImage, MetadataPosition], None] = lambda _image, _position: None,
         are_logs_ahead: Callable[[MetadataImage], bool] = lambda _: False,
     ) -> None:
-        """Creates the follower. `on_image(old, new)` applies a change, and `before_image` is called before that.
+        """Creates the follower.
 
-        `are_logs_ahead` tells whether the broker's logs have leader epochs that an image lacks.
-
-        `on_fatal` is called if that raises, because the broker then no longer matches its metadata. It is also called
-        if the controllers do not belong to the cluster `cluster_id`.
+        :param on_image: applies the change from the old image to the new one
+        :param on_fatal: called if applying an image fails, because the broker then no longer matches its metadata, or
+            if the controllers do not belong to the cluster `cluster_id`
+        :param before_image: called with each new image before `on_image`
+        :param are_logs_ahead: returns True if the broker's logs have leader epochs that an image lacks
         """
         self._client = controller_client
         self._on_image = on_image
@@ -70,13 +72,13 @@ class MetadataFollower:
         self._before_image = before_image
         self._are_logs_ahead = are_logs_ahead
         self._compares_logs = not controller_client.seen.end_offset
-        self._position = MetadataPosition()  # of _replayed
+        self._position = MetadataPosition()  # the position of `_replayed` in the metadata log
         self._broker_id = broker_id
         self._cluster_id = cluster_id
         self._replayed = MetadataImage.empty()  # ahead of `image` while the broker applies an image
         self.image = self._replayed  # the latest that the broker has applied
         self._snapshot: MetadataImage | None = None  # the snapshot that is being received
-        self._partial: MetadataImage | None = None  # ends within a command whose rest is being received
+        self._partial: MetadataImage | None = None  # an image with only the first records of a command
         self._listeners: list[Callable[[MetadataImage], None]] = []
         self._replayed_more = asyncio.Event()
         self._applied_more = asyncio.Event()
@@ -88,7 +90,7 @@ class MetadataFollower:
         self._listeners.append(listener)
 
     async def start(self, act_from: int = 0) -> None:
-        """Begins to follow. The first image that the broker applies has all records below `act_from`."""
+        """Starts following. The broker applies no image until all records below offset `act_from` are replayed."""
         self._act_from = act_from
         self._task = asyncio.create_task(self._run(), name="metadata-follower")
 
@@ -132,7 +134,10 @@ class MetadataFollower:
                 listener(new)
 
     def _is_refused(self, image: MetadataImage) -> bool:
-        """Returns True once an image was older than the logs, until `klamm recover` has begun another history."""
+        """Returns True if the image must not be applied, because the controllers are behind this broker's logs.
+
+        After one such image, all are refused until `klamm recover` has begun a new history of the metadata.
+        """
         seen = self._client.seen
         if seen.logs_are_ahead:
             return True

@@ -49,7 +49,7 @@ from .transactions.stable_fetches import SURELY_ENOUGH_BYTES, StableFetches
 logger = logging.getLogger(__name__)
 
 _IGNORE_FAILURES_MS: Final = 10_000
-"""A replica that nobody can replace keeps its role for this long before it reports another failure."""
+"""If no other replica can take over from a failed one, it keeps its role and ignores further failures for this long."""
 _OFFER_INTERVAL_MS: Final = 10_000
 """While the disk is full, the controllers are asked this often to move a replica's role to another broker."""
 
@@ -130,7 +130,7 @@ class Partition:
         self.bucket: Final = BucketView(log)
         self.guard: Final = ReplicaGuard(self)
         self.compaction: Final = CoordinatedCompaction(self)
-        log.applies_retention = False  # only a leader does; followers copy its log start offset
+        log.applies_retention = False  # only a leader applies retention; followers copy its log start offset
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
@@ -172,8 +172,9 @@ class Partition:
     def reconfigure(self, config: TopicConfig, image: PartitionImage, now_ms: int) -> None:
         """Applies changed settings of the topic. `image` is the partition in the same metadata.
 
-        If that metadata replaces this leader, or gives it another epoch, the new min.insync.replicas must not apply
-        first: records in flight may never be committed (rule 4). `lead` and `follow` are called after this.
+        If that metadata replaces this leader or starts a new leader epoch, the new min.insync.replicas is left to
+        `lead` or `follow`, which are called next. Applying it now could advance the high watermark past records that
+        will never be committed (rule 4).
         """
         self.config = config
         self.log.update_config(LogConfig.from_topic_config(config))
@@ -426,7 +427,7 @@ class Partition:
         return self.closed is None and self.leader is None and self.epoch_state.may_fetch
 
     def fetch_succeeded(self, confirm_round: int) -> None:
-        """Notes that a response was applied. The next fetch confirms the round that the leader asked for in it."""
+        """Notes that a response was applied. If it asked for a confirmation, the next fetch sends that."""
         state = self.epoch_state
         state.backoff = None
         if confirm_round > state.confirmed_round:
@@ -460,7 +461,7 @@ class Partition:
                     records,
                     now_ms=now_ms,
                     gaps=data.offset_gaps,
-                    # Each change of this is written to disk, so prefer the leader's value, which changes less often.
+                    # Each change of `cleaned_by` is written to disk, so prefer the leader's, which changes less often.
                     cleaned_by=data.cleaned_by or response.high_watermark,
                     cleaned_by_epoch=LeaderEpoch(data.cleaned_by_epoch) if data.cleaned_by else response.leader_epoch,
                 )
@@ -504,8 +505,9 @@ class Partition:
     def _note_epoch(self, leader_epoch: LeaderEpoch) -> None:
         """Stores the leader epoch of an empty log that ends at the same offset as this leader's log.
 
-        Otherwise a later leader from an unclean election, which has written other records up to that offset, could not
-        detect that they are missing here, and would take this replica into the ISR (rule 12).
+        Without an epoch, this log cannot be checked for divergence. After an unclean election, a later leader may have
+        other records below that offset. It would not notice that they are missing here, and would take this replica
+        into the ISR (rule 12).
         """
         if self.log.epoch_cache.latest_epoch is None and self.log.log_end_offset > 0:
             self.log.assign_epoch(leader_epoch, self.log.log_end_offset)
@@ -519,7 +521,8 @@ class Partition:
         is safe: it only truncates records that were never committed, and its compaction has not relied on those.
         """
         if not self.electable and not self.log.compaction.is_complete_below(offset):
-            # Compaction has removed records that the leader still has, in favour of some that would now be truncated.
+            # Compaction has removed records that the leader still has, because newer ones replaced them. Those newer
+            # ones would now be truncated, so the log must be copied again.
             self._start_over(leader_start_offset)
             return
         if offset == leader_start_offset:
@@ -547,8 +550,8 @@ class Partition:
     def _hide_below(self, offset: Offset) -> None:
         """Deletes the records below `offset`, where the leader's log starts.
 
-        The logs may have diverged in records that the leader has deleted (`end_offset_for`). Then the ones here were
-        never committed, and must not be served, not even after a restart (rule 2).
+        The logs may have diverged in records that the leader has deleted (`end_offset_for`). In that case, this
+        replica's records were never committed, and must not be served, even after a restart (rule 2).
         """
         self._high_watermark = max(self._high_watermark, offset)
         self.log.advance_log_start_to(offset, at_once=True)
@@ -625,9 +628,9 @@ class Partition:
             self._suspend(error)
 
     def resume(self) -> bool:
-        """Continues after a failure, because no other replica can lead.
+        """Resumes work after a failure of the log, because no other replica can lead.
 
-        Returns False if the leader epoch still cannot be stored, so that the leader must stay suspended (rule 13).
+        Returns False if the leader epoch still cannot be stored. The leader then stays suspended (rule 13).
         """
         now_ms = self.host.clock.monotonic_ms()
         leader = self.leader

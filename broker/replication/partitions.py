@@ -1,7 +1,7 @@
-"""All replicas of this broker. Makes them lead, follow or disappear as the metadata says.
+"""Holds all replicas of this broker, and creates, removes and assigns roles to them as the metadata changes.
 
-It is also the host of each partition, and does what a partition needs beyond its own log, such as sending commands to
-the controllers.
+Start with `on_metadata`. `Partitions` is also the `PartitionHost` of each replica: it does the work that goes beyond
+one log, such as sending commands to the controllers.
 """
 
 from __future__ import annotations
@@ -56,17 +56,17 @@ logger = logging.getLogger(__name__)
 _WORK_MS_MAX: Final = 10
 """Other tasks run at least this often while metadata is applied."""
 _ROLES_LOGGED_MAX: Final = 500
-"""If more replicas change at once, their new roles are logged at level DEBUG: the lines take as long as the changes."""
+"""If more replicas change at once, their new roles are logged at level DEBUG, because logging would double the time."""
 _FLUSH_AGAIN_SECONDS: Final = 1.0
 """How long to wait before a failed flush is retried."""
 _OFFER_UNBEGUN_MS: Final = 10_000
-"""How often a leadership that a full disk holds up is offered to other brokers."""
+"""How often a leader that cannot start because its disk is full offers the leadership to other brokers."""
 _RETRY_MS: Final = 5_000
 """How long to wait before retrying a replica whose log could not be created or emptied."""
 
 
 class Partitions:
-    """The replicas of one broker. Lives on one event loop."""
+    """The replicas of one broker. It must be used from a single event loop."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class Partitions:
     ) -> None:
         """Starts without any replica.
 
-        `full_brokers` returns the brokers whose disks are full, as far as the controllers have told.
+        `full_brokers` returns the brokers whose disks are full, according to the controllers.
         """
         self.broker_id: Final = broker_id
         self.clock: Final = clock
@@ -98,11 +98,11 @@ class Partitions:
         self.validates_records: Final = validates_records
         self.timeout_factor: Final = timeout_factor
         self.active_brokers: Final[dict[BrokerId, BrokerEpoch]] = {}
-        self.workers: dict[BrokerId, BrokerId] = {}  # of the whole cluster, with the broker that has started each
+        self.workers: dict[BrokerId, BrokerId] = {}  # maps each worker in the cluster to the broker that started it
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
         self.on_created: Callable[[Partition], None] = lambda _: None
-        self.write_refusal = ""  # why no client may append to any partition
+        self.write_refusal = ""  # if not empty, clients may not append to any partition, for this reason
         self.traffic: Final = Traffic()
         self.leaderless: Final = LeaderlessLogs(self.by_key)
         self.problems: Final = ReplicaProblems(broker_id, clock)
@@ -119,15 +119,17 @@ class Partitions:
         self._full_brokers = full_brokers
         self._image = MetadataImage.empty()
         self._applied_offset = 0  # all partitions have applied the metadata up to this offset
-        self._is_new_history = False  # the metadata that are being applied are the first since `klamm recover`
+        self._is_new_history = False  # True while the first metadata after `klamm recover` is applied
         self._configs: dict[TopicId, tuple[TopicConfig, LogConfig]] = {}
         self._unsettled: dict[LeaderReplica, None] = {}  # leaders whose state depends on time
-        self._unbegun: dict[Partition, None] = {}  # leaders that the full disk keeps from beginning
-        self._offer_unbegun_ms = 0  # when to offer them to other brokers again
-        self._ask_log_starts_ms = 0  # when followers that wait for space ask for them again
-        self._roleless: dict[TopicIdPartition, int] = {}  # their log could not be created or emptied; when to retry
+        self._unbegun: dict[Partition, None] = {}  # leaders that cannot start because the disk is full
+        self._offer_unbegun_ms = 0  # when to offer their leaderships to other brokers again
+        self._ask_log_starts_ms = 0  # when followers that wait for space next ask for their leaders' log start offsets
+        # When to retry each replica whose log could not be created or emptied.
+        self._roleless: dict[TopicIdPartition, int] = {}
         self.flushes_before_acks = False  # some topic has set flush.messages
-        self._flushes: dict[Partition, asyncio.Task[None]] = {}  # followers, which fetch again after the flush
+        # Followers that are flushing, and fetch again afterwards.
+        self._flushes: dict[Partition, asyncio.Task[None]] = {}
         self._fetchers_renewed = 0
         self._changes = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
@@ -243,7 +245,7 @@ class Partitions:
         if isinstance(error, DiskFullError) and partition.leader is not None:
             if partition.failure is not None:
                 self._unbegun[partition] = None
-            # If all disks are full, the leadership rests. Otherwise it would go round among them.
+            # If all disks are full, keep the leadership. Otherwise the brokers would pass it around forever.
             if not self._has_successor(partition.leader):
                 partition.stop_offering_role()
                 return
@@ -274,7 +276,7 @@ class Partitions:
     async def _flush(self, partition: Partition, renewed: int) -> None:
         """Flushes a follower's log, and then lets it fetch again.
 
-        `renewed` is how often the fetchers had been renewed when the flush was requested.
+        `renewed` is the value of `_fetchers_renewed` at the time when the flush was requested.
         """
         try:
             if await self._flush_must_be_repeated(partition):
@@ -283,7 +285,7 @@ class Partitions:
             del self._flushes[partition]
         if partition.may_fetch and not partition.log.closed:
             self._fetch(partition)
-            if renewed != self._fetchers_renewed:  # the leader's fetcher may have ended, without partitions
+            if renewed != self._fetchers_renewed:  # its leader's fetcher may have been stopped for lack of partitions
                 async with self._changes:
                     await self._renew_fetchers()
 
@@ -317,8 +319,10 @@ class Partitions:
         await self._fetchers.metadata_changed(self._image)
 
     def _log_failed(self, topic_id_partition: TopicIdPartition, error: KafkaStorageError) -> None:
-        """Handles the failure of a log: in a call from here, which has already suspended the partition, or in a
-        background flush.
+        """Handles the failure of a log.
+
+        If it failed in a call by its partition, that is already suspended. If it failed in a background flush, the
+        partition is suspended here.
         """
         partition = self.by_key.get((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         if partition is None:
@@ -353,7 +357,7 @@ class Partitions:
     # --- time ------------------------------------------------------------------------------------------------
 
     async def _tick(self) -> None:
-        """Calls only the leaders whose state depends on time. An idle cluster has none."""
+        """Does the periodic work. Only leaders whose state depends on time are ticked, and an idle cluster has none."""
         while True:
             await asyncio.sleep(self._tick_ms / 1000)
             now_ms = self.clock.monotonic_ms()
@@ -389,8 +393,9 @@ class Partitions:
                     self.fetch_again(partition)
 
     def _begin_leaderships(self, now_ms: int) -> None:
-        """Begins the leaderships that a full disk has held up, once there is space. Until then it offers them again
-        now and then, because another replica may have got space.
+        """Starts the leaders that were waiting for disk space, if there is space now.
+
+        The others offer their leadership again from time to time, because another replica may have gained space.
         """
         offers = now_ms >= self._offer_unbegun_ms
         if offers:
@@ -408,7 +413,7 @@ class Partitions:
                 self.replica_failed(partition, failure)
 
     def _copy_again(self, disk: DiskGauge) -> None:
-        """Makes followers that waited for space on this disk fetch again. Those that still have none find that out."""
+        """Makes the followers that waited for space on this disk fetch again. If it is still full, they wait again."""
         for partition in self.by_key.values():
             if partition.epoch_state.waits_for_space and partition.log.disk is disk:
                 partition.stop_waiting_for_space()
@@ -420,7 +425,8 @@ class Partitions:
             if due:
                 # The leader has no fetcher yet if no other partition is fetched from it.
                 await self._renew_fetchers()
-                self.streams.metadata_changed()  # followers may have requested these partitions before they were led
+                # Followers may have asked for these partitions before this broker led them.
+                self.streams.metadata_changed()
 
     def _try_role(self, key: TopicIdPartition) -> None:
         del self._roleless[key]
@@ -432,7 +438,7 @@ class Partitions:
     # --- metadata --------------------------------------------------------------------------------------------
 
     async def on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Applies the changes from `old` to `new`. Other tasks run between two partitions, never within one."""
+        """Applies the changes from `old` to `new`. Other tasks may run between two partitions, but not during one."""
         async with self._changes:
             delta = MetadataDelta.between(old, new)
             self._image = new
@@ -442,7 +448,8 @@ class Partitions:
             for topic in delta.topics_deleted:  # including topics without a replica here
                 self._configs.pop(topic.topic_id, None)
                 self.traffic.deleted(topic.name)
-            if new.remote_logs is not old.remote_logs:  # first, and at once: settings and roles depend on them
+            # Update these first and without an await, because settings and roles depend on them.
+            if new.remote_logs is not old.remote_logs:
                 for partition in self.by_key.values():
                     if (record := new.remote_log(partition.topic_id_partition)) is not partition.bucket.record:
                         partition.bucket.update(record)
@@ -504,14 +511,14 @@ class Partitions:
         )
 
     def _take_quotas(self, image: MetadataImage) -> None:
-        """Takes the rates of KIP-73. A topic's list of throttled replicas is part of its settings."""
+        """Applies the replication quotas (KIP-73). The throttled replicas are listed in each topic's settings."""
         config = image.broker_config(self.broker_id)
         self._leader_quota.set_rate(int(config.get("leader.replication.throttled.rate", LONG_MAX)))
         self._follower_quota.set_rate(int(config.get("follower.replication.throttled.rate", LONG_MAX)))
         self._log_dirs.mover.bytes_per_second = int(
             config.get("replica.alter.log.dirs.io.max.bytes.per.second", LONG_MAX)
         )
-        self._fetchers.quota_changed()  # or another topic's replicas are throttled now
+        self._fetchers.quota_changed()  # also needed if only the list of throttled replicas has changed
 
     def _reconfigure(self, name: str) -> None:
         topic = self._image.topics[name]
@@ -550,7 +557,8 @@ class Partitions:
         except DiskFullError:
             return  # logged for the whole disk; see `replica_failed`
         except KafkaStorageError as error:
-            # Without a description, it counts as absent: it is not elected, and its records are not given up for lost.
+            # A log with the wrong topic id is not described to the controllers, so it counts as absent. It is then not
+            # elected, and its records are not considered lost.
             is_described = not isinstance(error, WrongTopicIdError)
             logger.error(
                 "replica_role_failed partition=%s-%d epoch=%d error=%s",
@@ -566,7 +574,7 @@ class Partitions:
     def _describe(self, image: PartitionImage) -> None:
         """Updates the description of a log for elections.
 
-        An offline log must not win a comparison: its replica would be elected, and give up, again and again.
+        An offline log must not win a comparison, because its replica would be elected and resign in an endless loop.
         """
         partition = self.by_key.get((image.topic_id.bytes, image.partition))
         if partition is not None and partition.is_offline:
@@ -587,7 +595,7 @@ class Partitions:
         try:
             partition.lead(image, self.clock.monotonic_ms(), log_level)
         except KafkaStorageError:
-            if partition.leader is None:  # its log could not be emptied, to begin where the bucket ends
+            if partition.leader is None:  # the log had to be emptied to start where the bucket ends, which failed
                 self._try_later(partition.topic_id_partition)
                 self._failure_sender.want(MissingReplica(str(partition), partition.key, image.leader_epoch))
             raise
@@ -683,14 +691,14 @@ class Partitions:
         self.problems.replica_removed(*name)
         self.conflicts.replica_removed(partition.log.topic_partition)
         try:
-            if self._is_new_history:  # nobody has asked for a deletion: the recovery may not have known this replica
+            if self._is_new_history:  # the recovered metadata may simply lack this replica, so keep its records
                 self._log_dirs.set_aside(topic_id_partition)
                 self.conflicts.folders_changed()
             # Moving a replica must not lose the records that no other replica has (rule 36).
             elif partition.guard.may_be_last_copy and error is ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 self._log_dirs.set_aside(topic_id_partition, SetAsideReason.CONFLICT)
                 self.conflicts.folders_changed()
-            # No replica that stays has checked its log for a cancellation (rule 39).
+            # When a reassignment is cancelled, the remaining replicas have not checked their logs for damage (rule 39).
             elif is_cancelled and self._log_dirs.set_aside_folders.may_keep(partition.log):
                 self._log_dirs.set_aside(topic_id_partition, SetAsideReason.PRECAUTION)
                 self.conflicts.folders_changed()
@@ -714,9 +722,9 @@ class Partitions:
     def set_aside_strays(self, image: MetadataImage) -> int:
         """Sets aside logs of unknown topics and of partitions without a replica here (rule 24). Returns their number.
 
-        They are renamed, unless the metadata record that their topic was deleted. Call this once, when `image` is known
-        to be current (rule 20): before that, any topic may seem unknown. A log that already belongs to a replica was
-        assigned by metadata newer than `image`.
+        A log is deleted instead if the metadata says that its topic was deleted. Call this once, when `image` is known
+        to be current (rule 20), because before that any topic may seem unknown. A log that already belongs to a replica
+        is kept, because metadata newer than `image` has assigned it.
         """
         strays = []
         for key in self._log_dirs.logs:
@@ -744,7 +752,7 @@ class Partitions:
         return self.by_name.get((topic, partition))
 
     def unconnected_leaders(self) -> list[BrokerId]:
-        """Returns the leaders that this broker should copy from, and has no stream to."""
+        """Returns the leaders that this broker should copy from, but has no stream to."""
         return self._fetchers.unconnected_leaders()
 
     def topic_name_of(self, topic_id: TopicId, partition: int) -> str | None:

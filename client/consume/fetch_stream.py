@@ -1,8 +1,8 @@
 """A consumer's fetch stream to one broker. FetchStream in proto/broker.proto describes the protocol.
 
 The broker remembers each partition until it has sent records or an error for it, so requests name only what has
-changed. Responses come in the order of the requests. That tells which position each result was read for, and a result
-for a position that has moved since is dropped.
+changed. Responses come in the order of the requests, so the stream knows which position each result was read for. It
+drops the result if that position has moved since.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from .positions import PartitionPosition
 logger = logging.getLogger(__name__)
 
 _UNANSWERED_MAX: Final = 2
-"""One request waits for records, and a second one can end that wait."""
+"""The most requests in flight. One waits for records, and a second one can end that wait to add partitions."""
 _EMPTY_WAIT_MS: Final = 10
 """The pause after a response without records, when the broker is told not to wait."""
 _LOGIN_MS_MAX: Final = 30_000
@@ -55,13 +55,14 @@ class _Wanted(NamedTuple):
 
 
 _Changes = dict[TopicPartition, _Wanted | None]
-"""None tells the broker to forget the partition."""
+"""The changes in one request. None tells the broker to forget the partition."""
 
 
 class FetchStream:
-    """One call, which is replaced if it breaks, and before its login ends. It runs on the consumer's event loop.
+    """One streaming call to a broker. It runs on the consumer's event loop.
 
-    Methods that take or return positions need the consumer's lock.
+    The fetcher replaces it if it breaks, and before its login expires. Methods that take or return positions need the
+    consumer's lock.
     """
 
     def __init__(
@@ -74,9 +75,9 @@ class FetchStream:
     ) -> None:
         """Opens the stream. Cancel `task` to close it.
 
-        :param settings: a request without partitions, of which all requests are copies
+        :param settings: a request without partitions, which is the template for all requests
         :param on_response: must pass each response to `results_of`
-        :param on_ended: gets the error, or None if the stream has ended to make way for one with a later login
+        :param on_ended: gets the error, or None if the stream has ended because its login must be renewed
         """
         self.broker_id: Final = broker_id
         self._cluster = cluster
@@ -91,7 +92,7 @@ class FetchStream:
         self._has_found_nothing = False
         self._is_open = False  # False during the login, and after the last request
         self._loop = asyncio.get_running_loop()
-        self._renew_at_s = math.inf  # of the login with which the call was opened
+        self._renew_at_s = math.inf  # when the login of this call must be renewed
         self._request_due = asyncio.Event()
         self._waits_since_ms = cluster.clock.monotonic_ms()
         self.answered_at_ms = 0  # the wall time of the last response
@@ -107,7 +108,7 @@ class FetchStream:
         self._request_due.set()
 
     def forget_unwanted(self) -> None:
-        """Takes back the partitions that are no longer fetched from this broker, with the next request."""
+        """Makes the next request tell the broker to forget the partitions that are no longer fetched from it."""
         for partition, wanted in tuple(self._wanted.items()):
             if not self._is_fetching(wanted.position):
                 del self._wanted[partition]
@@ -121,11 +122,11 @@ class FetchStream:
         return position.fetching == self.broker_id and not position.is_dropped
 
     def waited_ms(self, now_ms: int) -> int:
-        """Returns for how long the broker has owed a login, a response or the end of the stream, or 0."""
+        """Returns how long the stream has been waiting for a login, a response or its end. Returns 0 if it is idle."""
         return now_ms - self._waits_since_ms if self._unanswered or not self._is_open else 0
 
     def results_of(self, response: FetchResponse) -> list[tuple[PartitionPosition, PartitionFetchResponse, bytes]]:
-        """Returns the results that still fit their positions, each with its records."""
+        """Returns the results whose positions have not moved since the request, each with its records."""
         for partition, change in self._unanswered.popleft().items():
             if change is None:
                 self._known.pop(partition, None)
@@ -171,7 +172,7 @@ class FetchStream:
         if address is None:
             raise NodeNotReadyError(f"broker {self.broker_id} is unknown or not running")
         if cluster.channels.logs_in:
-            # Unlike a stream, a single call logs in if that is due, and again if it is refused.
+            # A stream cannot log in. A unary call does so when the login is due, and again if the broker refuses it.
             await cluster.call_broker(self.broker_id, "GetMetadata", MetadataRequest(), _LOGIN_MS_MAX)
         self._renew_at_s = cluster.channels.renew_at_s(address)
         self._is_open = True
@@ -197,7 +198,7 @@ class FetchStream:
             await end_tasks(writer)
 
     def _end_requests(self) -> None:
-        """Makes the broker end the stream, after it has answered the requests that it has."""
+        """Stops sending requests. The broker ends the stream after it has answered the pending ones."""
         if not self._unanswered:
             self._waits_since_ms = self._cluster.clock.monotonic_ms()
         self._is_open = False
@@ -223,7 +224,8 @@ class FetchStream:
     def _next_request(self) -> FetchRequest:
         request = FetchRequest()
         request.CopyFrom(self._settings)
-        # A wait that outlasted the login would begin again on each new stream, and could hold records back forever.
+        # End the wait before the login is renewed. Otherwise it would restart on each new stream, and could hold
+        # records back forever.
         until_renewal_ms = max(0.0, self._renew_at_s - self._loop.time()) * 1000
         request.max_wait_ms = math.ceil(min(request.max_wait_ms, until_renewal_ms))
         changes = dict(islice(self._unsent.items(), PARTITIONS_PER_REQUEST_MAX))

@@ -1,9 +1,8 @@
-"""Fetches records ahead for a consumer: decides which partitions to fetch from which brokers, and handles the
-responses.
+"""Prefetches records for a consumer: decides which partitions to fetch from which brokers, and handles the responses.
 
-There is one stream to each broker (`fetch_stream.py`), which fetches a partition while the buffer can take its
-records. A partition keeps one chunk to read and one more. All partitions that are not paused together keep about
-`fetch_max_bytes`.
+There is one stream to each broker (`fetch_stream.py`), which fetches a partition while the buffer has room for its
+records. Each partition buffers the chunk that is being read and one more. Together, the partitions that are not paused
+buffer about `fetch_max_bytes`.
 
 After a response or a poll, the fetcher looks only at the partitions that were part of it. It looks at all of them after
 rarer events, such as a seek or new metadata, and at each tick.
@@ -49,7 +48,10 @@ _RESETS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
 
 class Fetcher:
-    """Runs on the consumer's event loop. `wake` can be called from any thread. The lock guards the positions."""
+    """Keeps the buffers of the assigned partitions filled.
+
+    It runs on the consumer's event loop, but `wake` can be called from any thread. The lock guards the positions.
+    """
 
     def __init__(
         self,
@@ -82,7 +84,7 @@ class Fetcher:
         cluster.on_change.append(self.wake_here)
 
     def wake(self, positions: Collection[PartitionPosition] | None = None) -> None:
-        """Makes the fetcher look at these positions again, or at all. It can be called from any thread."""
+        """Makes the fetcher check these positions again, or all of them if None. It can be called from any thread."""
         if positions is None:
             self._loop.call_soon_threadsafe(self.wake_here)
         else:
@@ -169,7 +171,7 @@ class Fetcher:
                 position.fetching = None
                 position.generation += 1  # a late response is recognized by its generation
             elif leader is None or not may_fetch:
-                position.fetching = None  # records that are on their way are still taken
+                position.fetching = None  # records that are already in flight are still accepted
             elif position.fetched_at_ms is not None:  # responses leave out the partitions that have not changed
                 position.fetched_at_ms = max(position.fetched_at_ms, self._streams[position.fetching].answered_at_ms)
         if is_recreated and position.is_drained:
@@ -178,7 +180,7 @@ class Fetcher:
         return may_fetch and position.wants_data
 
     def _update_origin(self, position: PartitionPosition, topic: TopicInfo) -> bool:
-        """Notes which log a position reads. Returns False if its offset belongs to a cluster that was replaced."""
+        """Notes which cluster and topic a position reads. Returns False if its offset is from a replaced cluster."""
         origin = position.origin
         if origin is not None and origin.topic is topic:
             return True
@@ -272,7 +274,7 @@ class Fetcher:
             for position, result, records in results:
                 self._take(position, result, records)
                 self._assignment.offer(position)
-            # If a poll could take the records first, it would have to wake this thread to ask for more.
+            # Ask for more now. If a poll took the records first, it would have to wake this thread to do so.
             self._plan([position for position, _, _ in results if position.fetching is None])
         self._on_data()
 
@@ -325,7 +327,8 @@ class Fetcher:
                 )
                 position.out_of_range(reset)
         elif code is ErrorCode.CORRUPT_MESSAGE:
-            # Retriable for a producer. Here it lasts until an operator acts, so a silent retry would look like a hang.
+            # Producers may retry this error. For a consumer it lasts until an operator acts, so a silent retry would
+            # look like a hang.
             damage = CorruptRecordError(f"{where}: no replica has an intact copy of the records; see `klamm status`")
             damage.topic_partition = position.topic_partition
             position.error = damage
@@ -383,7 +386,7 @@ class Fetcher:
             }
 
         def unmoved(topic_partition: TopicPartition) -> PartitionPosition | None:
-            # A partition that was dropped and assigned again has a new position, whose generations begin again.
+            # Compare the position too: a partition that was assigned again has a new one, whose generation restarts.
             position = self._positions.get(topic_partition)
             if position is not None and (position, position.generation) == asked.get(topic_partition):
                 return position

@@ -1,4 +1,4 @@
-"""Turns a record with a delay into one for the inbox of its topic (`proto/delays.py`)."""
+"""Addresses a delayed record to its topic's inbox, where it waits to be delivered (see `proto/delays.py`)."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..structs import Headers
 
 _LOOKS: Final = 10
-"""The broker that is asked may not have heard of a new inbox yet."""
+"""How many times to look up an inbox, because the broker that answers may not know a new one yet."""
 _PAUSE_S: Final = 0.1
 
 
 def to_inbox(
     topic: str, headers: Headers | None, partition: int | None, delay: float | timedelta | None, at: datetime | None
 ) -> tuple[str, Headers, int]:
-    """Returns the topic, the headers and the partition to send with.
+    """Returns the topic, headers and partition with which a delayed record must be sent.
 
     :raises KafkaError: the arguments are not valid
     """
@@ -51,9 +51,9 @@ def knows_inbox(cluster: ClusterClient, inbox: str) -> bool:
 
 
 async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> None:
-    """Looks it up without creating it.
+    """Looks up an inbox in the cluster's metadata, without creating it.
 
-    :raises InvalidTopicError: there is none
+    :raises InvalidTopicError: the inbox does not exist
     :raises TopicAuthorizationFailedError: the user may not see its topic
     :raises KafkaTimeoutError: no broker has answered in time
     """

@@ -1,5 +1,6 @@
-"""The core of both producers: chooses partitions and appends to batches. A sender on an event loop
-does the rest.
+"""The code that both producers share: chooses each record's partition, and appends the record to a batch.
+
+`sender.py` sends the batches from an event loop.
 """
 
 from __future__ import annotations
@@ -50,12 +51,14 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _BATCH_OVERHEAD_MAX: Final = HEADER_SIZE + RECORD_OVERHEAD_MAX + 15
-"""What a batch of one record needs beside its key, value and headers."""
+"""The most bytes that a batch with one record needs in addition to its key, value and headers."""
 
 
 class _Topic:
-    """Everything needed to send to a topic. `sticky` can be used by other threads together with an older or newer
-    object.
+    """The cached state for sending to one topic.
+
+    It is replaced when the metadata changes. The old and the new object share `sticky`, so other threads may use that
+    through either of them.
     """
 
     __slots__ = ("available", "partition_count", "queues", "sticky", "sticky_queue", "version")
@@ -77,7 +80,7 @@ class _Topic:
 
 
 class ProducerCore:
-    """Must be created on its event loop. After that, `try_send` can be called from any thread."""
+    """The state of one producer. It must be created on its event loop, but `try_send` can be called from any thread."""
 
     def __init__(self, config: ProducerConfig, *, is_async: bool = False) -> None:
         self.config = config
@@ -119,8 +122,8 @@ class ProducerCore:
         )
         self._topics: dict[str, _Topic] = {}  # each queue in it also belongs to the accumulator
         self._key_hashes = KeyHashes()
-        self._partitioner = config.partitioner  # these two are needed for every record
-        # Less 2, because a missing key or value has the size -1.
+        self._partitioner = config.partitioner  # cached, like the next field, because every record needs it
+        # Subtract 2, because `try_send` counts a missing key or value as -1 bytes.
         self._unchecked_bytes_max = min(config.max_request_size, config.buffer_memory) - _BATCH_OVERHEAD_MAX - 2
         self.cluster.on_change.append(self._on_metadata)
         if self.transactions is not None:
@@ -137,14 +140,15 @@ class ProducerCore:
         partition: Any,  # int | None, or another integer type, which compiled code would refuse
         timestamp_ms: Any,
     ) -> Any:
-        """Appends a record, and returns the kind of future that fits the producer. Returns None if the topic must be
-        looked up first (see `wait_for_topic`), or if memory is full.
+        """Appends a record to a batch, and returns its future, which is awaitable for the asynchronous producer.
+
+        Returns None if the topic must be looked up first (see `wait_for_topic`), or if memory is full.
 
         :raises KafkaError: the record is not valid
         """
-        # This runs once per record. It avoids calls, look-ups and `with` blocks, because each would cost noticeable
-        # time: a `with` would double the time to take and release the lock. The lock cannot be a plain one, which does
-        # not know its owner.
+        # This runs once per record, so it avoids calls, lookups and `with` blocks. A `with` would double the time to
+        # take and release the lock. The lock is an RLock because the code must be able to ask whether this thread holds
+        # it.
         known = self._topics.get(topic)
         if known is None or known.version != self._cache.version:
             known = self._look_up(topic)
@@ -206,7 +210,8 @@ class ProducerCore:
                 if sticky is not None:
                     sticky.bytes_left -= size
                 if wake:
-                    # Still with the lock: a signal handler could add to this batch, and wait for it before this call.
+                    # Wake it before releasing the lock. After that, a signal handler could add to this batch and wait
+                    # for it, while the sender has not been woken yet.
                     self._sender.wake()
                 accumulator.limit_bytes = accumulator.memory_bytes_max
                 lock.release()
@@ -217,9 +222,9 @@ class ProducerCore:
                 future._value_size = value_size
                 future._header_size = _header_size(record_headers) if record_headers else -1
                 return future
-            accumulator.limit_bytes = accumulator.memory_bytes_max  # a previous holder may have left the mark
+            accumulator.limit_bytes = accumulator.memory_bytes_max  # an interrupted call may have left it at BUSY
             lock.release()
-        # Ctrl-C can strike anywhere, for example after the append but before it is counted
+        # Ctrl-C can interrupt any line, for example after the record is appended but before it is counted.
         except BaseException as error:
             try:
                 self._recover(queue)
@@ -254,7 +259,7 @@ class ProducerCore:
 
     @property
     def lock(self) -> threading.RLock:
-        """The lock that the event loop may have to wait for."""
+        """The accumulator's lock, which the event loop also takes."""
         lock: threading.RLock = self._accumulator.lock
         return lock
 
@@ -276,7 +281,7 @@ class ProducerCore:
         return None if info is None else {partition.partition for partition in info.partitions}
 
     def begin_flush(self, flush: Flush) -> Iterator[DeliveryFuture]:
-        """Sends all batches without lingering until `end_flush`. Returns futures to wait for, one after the other."""
+        """Sends all batches without lingering until `end_flush`. Returns futures that must be waited for in order."""
 
         def begin() -> list[ProducerBatch]:
             self._accumulator.flushes.add(flush)
@@ -347,17 +352,20 @@ class ProducerCore:
     # --- the event loop -------------------------------------------------------------------------------------------
 
     async def find_cluster(self, topic: str) -> None:
-        """Learns the cluster's id, which must come before the first schema id. See `wait_for_topic` for the errors.
+        """Learns the cluster's id. This must happen before the producer gets its first schema id.
 
-        Otherwise a restore in between could lose that schema, and the sender would not notice another cluster.
+        Otherwise a restore between the two could lose that schema, and the sender would not notice that the cluster was
+        replaced. See `wait_for_topic` for the errors.
         """
         self.check_accepts()
         await self.wait_for_topic(topic, self.config.max_block_ms)
         self.knows_cluster = True
 
     async def wait_for_topic(self, topic: str, timeout_ms: float, *, limit_ms: float | None = None) -> None:
-        """Returns when the partitions of the topic are known. `limit_ms` is the user's timeout, if a part of it is
-        already used.
+        """Waits until the partitions of the topic are known.
+
+        If `timeout_ms` is only the remainder of the user's timeout, pass the full one as `limit_ms` for the error
+        message.
 
         :raises KafkaTimeoutError: they are still unknown; the message gives the reason
         :raises WrongPortError: the bootstrap servers are for Kafka clients, and do not tell their gRPC ports
@@ -375,8 +383,8 @@ class ProducerCore:
             remaining_ms = deadline_ms - self.cluster.clock.monotonic_ms()
             try:
                 refresh = self.cluster.refresh((topic,), create=self.config.allow_auto_create_topics)
-                # Started even without time left (max_block_ms=0). It continues, and a later call of send uses the
-                # result.
+                # Start the refresh even if no time is left (max_block_ms=0). It continues in the background, and a
+                # later call of `send` uses the result.
                 await asyncio.wait_for(refresh, max(1.0, remaining_ms) / 1000)
             except TimeoutError:
                 pass
@@ -408,12 +416,13 @@ class ProducerCore:
             self._keep_fresh(topic)  # a response for other topics may have removed this one
 
     def _on_metadata(self) -> None:
-        # Not immediately, because the sender also reports changes, and holds the lock then.
+        # This is deferred, because the sender may report a change while it holds the lock.
         self.loop.call_soon(self._forget_deleted)
 
     def _forget_deleted(self) -> None:
-        """Removes the state of deleted topics without waiting batches. Otherwise it would grow for as long as topics
-        are created and deleted.
+        """Removes the state of deleted topics that have no unfinished batches.
+
+        Otherwise that state would grow for as long as topics are created and deleted.
         """
         if self.transactions is not None and not self.refuses:
             return  # the open transaction has used sequence numbers for these topics, and may use more
@@ -490,7 +499,8 @@ class ProducerCore:
     def _accept(self, accepts: bool) -> None:
         """Starts or stops accepting records, as a transaction begins or ends.
 
-        In between, `try_send` finds no memory, and then the reason.
+        Between transactions, the memory limit is 0. So `try_send` needs no extra check on its fast path: it finds the
+        memory full, and only then calls `check_accepts`.
         """
         with self._accumulator.lock, self._accumulator.busy:
             if not self.ends:

@@ -1,9 +1,9 @@
 """Sends batches to the leaders of their partitions and handles the responses.
 
-All decisions are made in `_pump`. It runs after new records, responses or metadata, and when a timer is due. It gives
-each broker's stream that is free a request with at most one batch per partition. While batches are unfinished, a
-regular tick checks for timeouts and for leaders that hang. A paused broker does not close its connections, so only new
-metadata shows that there is another leader.
+All decisions are made in `_pump`. It runs after new records, responses or metadata, and when a timer is due. For each
+broker whose stream is ready, it sends a request with at most one batch per partition. While batches are unfinished,
+`_on_tick` regularly checks for timeouts and for leaders that hang. A paused broker does not close its connections, so
+only new metadata shows that there is another leader.
 
 A request costs far more than a small record does. So while a broker has not answered, small batches wait briefly and
 then go out together. If one batch is urgent, the others go with it.
@@ -47,8 +47,10 @@ _TICK_S: Final = 0.1
 _RESPONSE_LOOK_S: Final = 0.002
 _BROKEN_WAIT_MS: Final = 25.0
 _PAUSE_PER_PARTITION_S: Final = 5e-6
-"""`_pump` looks at all partitions with unfinished batches. With thousands of them, this is more work than sending, so
-the next run waits for this time per partition, and then sends more in one request.
+"""The pause between two runs of `_pump`, per partition with unfinished batches.
+
+`_pump` visits all those partitions. With thousands of them, that is more work than sending, so it runs less often and
+sends more in each request.
 """
 _FEW_PARTITIONS: Final = 200
 _MAYBE_IN_EARLIER_LOG: Final = "an earlier leader may have written it"
@@ -85,9 +87,10 @@ _NO_LONGER_LEADER: Final = frozenset(
 
 
 class Sender:
-    """Everything here runs on the producer's event loop, except `wake`, which can be called from any thread.
+    """Sends the accumulator's batches.
 
-    Other threads append to the queues of the accumulator, which describes the locking.
+    Everything here runs on the producer's event loop, except `wake`, which can be called from any thread. Other threads
+    append to the accumulator's queues; `accumulator.py` describes the locking.
     """
 
     def __init__(
@@ -107,7 +110,7 @@ class Sender:
         self._transactions = transactions
         self._failures = failures
         self._compression = record_codec.compression_number(config.compression_type)
-        # With acks=0 nothing is sent again, so a broker that is slow, as under a quota, is better than none.
+        # With acks=0 nothing is sent again, so wait longer for a slow broker, such as one that enforces a quota.
         self._timeout_ms = config.delivery_timeout_ms if config.acks == 0 else config.request_timeout_ms
         self._streams: dict[int, ProduceStream] = {}
         self._producer_ids = ProducerIdSource(
@@ -132,7 +135,8 @@ class Sender:
 
     def wake(self) -> None:
         """Makes the sender look at the accumulator. It can be called from any thread."""
-        # Outside of a task, this may be a finalizer that has interrupted the loop just before it goes to sleep.
+        # Outside a task, the caller may be a finalizer that has interrupted the loop just before it goes to sleep. Only
+        # `call_soon_threadsafe` wakes the loop then.
         if running_loop() is self._loop and asyncio.current_task() is not None:
             self.wake_here()
         else:
@@ -189,8 +193,10 @@ class Sender:
         self._deliver()
 
     async def answered(self) -> None:
-        """Returns when all requests that were sent before have a response. Only needed for acks=0: such batches are
-        done when they are sent, but data that the broker has not read is lost if the connection is closed.
+        """Waits until all requests that were sent so far have a response.
+
+        This is only needed for acks=0. Such batches count as done when they are sent, but data that the broker has not
+        read yet is lost if the connection is closed.
         """
         began_ms = self._clock.monotonic_ms()
         while any(stream.has_sent_by(began_ms) for stream in self._streams.values()):
@@ -268,7 +274,7 @@ class Sender:
         self._deliver()
 
     def _note_missing(self, topic: str) -> None:
-        """Notes that records wait for this topic. After a deletion, that is its first use, as with Kafka's clients."""
+        """Requests the creation of a missing topic that records wait for, even a deleted one, as Kafka's clients do."""
         if self._config.allow_auto_create_topics and self._cluster.cache.topic(topic) is None:
             self._metadata.to_create.add(topic)
 
@@ -280,8 +286,9 @@ class Sender:
                 stream.retry_at_ms = 0
 
     def _take(self, broker_id: int, queues: list[tuple[PartitionQueue, Leader]]) -> list[tuple[SentBatch, Leader]]:
-        """Returns the content of the next request to a broker: one batch per partition, as many as fit. Needs the
-        lock.
+        """Takes the batches for the next request to a broker: one per partition, as many as fit.
+
+        The caller holds the lock.
         """
         size = 0
         size_max = min(self._config.max_request_size, REQUEST_SIZE_MAX)
@@ -368,10 +375,10 @@ class Sender:
         return leader.broker_id != queue.sent_to or self._topic_id(queue) != queue.topic_id
 
     def _take_back(self, queue: PartitionQueue) -> None:
-        """Takes back the batches of a partition that has another leader, or whose topic was created again.
+        """Queues the batches in flight again, because their partition has a new leader or their topic was recreated.
 
-        The batches in flight are sent to the new leader, in order and with the same sequence numbers. Those that have
-        no retries left fail, because a leader that hangs will never respond.
+        They are sent to the new leader in order, and with the same sequence numbers. Batches without retries left fail
+        now, because an old leader that hangs will never respond.
         """
         logger.info("leader_moved partition=%s from=%d", queue.topic_partition, queue.sent_to)
         for batch in list(queue.in_flight):
@@ -445,15 +452,17 @@ class Sender:
                 self._producer_ids.request()
             if code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 message = f"{queue.topic_partition.topic}: {message}"
-            if batch.maybe_appended:  # the broker may refuse it without a look at its log
+            if batch.maybe_appended:  # the broker may have refused this attempt without checking for a duplicate
                 message = f"{message}; {_MAYBE_WRITTEN}"
             self._fail(queue, batch, error_for(code, message))
 
     def _find_leader(self, queue: PartitionQueue, response: PartitionProduceResponse) -> bool:
-        """Returns True if the broker that refused the batch has named the new leader. Otherwise, new metadata is
-        needed.
+        """Looks for the new leader after a broker has refused a batch.
+
+        Returns True if the response names it. Otherwise, this requests new metadata and returns False.
         """
-        # A hint does not show that the cluster was replaced, which a producer with schema ids must know first.
+        # A producer that caches schema ids needs full metadata, because a hint would not show that the cluster was
+        # replaced.
         may_use_hint = response.HasField("current_leader") and not self._config.serializer.caches_schema_ids
         hinted = may_use_hint and self._cluster.cache.note_leader(queue.topic_partition, response.current_leader)
         if hinted:
@@ -502,11 +511,11 @@ class Sender:
         batch.fail(error)
 
     def _report_loss(self, batch: ProducerBatch, error: KafkaError) -> None:
-        """Reports a failure with acks=0, which no future shows: they have all succeeded when the batch was sent."""
+        """Reports a failure with acks=0. The futures cannot show it, because they succeeded when the batch was sent."""
         self._failures.add(batch.topic_partition, batch.record_count, error)
 
     def _deliver(self) -> None:
-        """Calls listeners. This happens without the lock, because a user's callback may send the next record."""
+        """Completes the finished batches. The lock is not held, because a user's callback may send the next record."""
         completed, self._completed = self._completed, []
         for complete in completed:
             try:
@@ -558,7 +567,7 @@ class Sender:
             self._cluster.waits.failed("to write", f"{reason.rstrip('.')}. {limit}", at_once=True)
 
     def _reason_to_wait(self, since_ms: int) -> str | None:
-        """Returns what has held up records since this time, or None. Records that only linger do not count."""
+        """Returns why records have been waiting since `since_ms`, or None. Waiting for `linger_ms` does not count."""
         for queue in self._accumulator.active.values():
             if not queue.expired(since_ms):
                 continue
@@ -609,7 +618,7 @@ class Sender:
         return True
 
     def renew_producer_id(self) -> None:
-        """Queues that are created from now on use a new producer id. Existing ones keep theirs."""
+        """Makes the queues that are created from now on use a new producer id. Existing queues keep theirs."""
         self._producer_ids.producer_id = NONE_ID
 
     def _fail_unsent(self, error: KafkaError) -> None:
@@ -617,7 +626,8 @@ class Sender:
             for queue in list(self._accumulator.active.values()):
                 if queue.needs_producer_id:
                     failure = error
-                    if error.error_code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:  # the broker cannot know the topic
+                    # The broker's error does not name the topic.
+                    if error.error_code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
                         topic = queue.topic_partition.topic.removesuffix(INBOX_SUFFIX)
                         failure = error_for(error.error_code, f"{topic}: {error}")
                     for batch in list(queue.waiting):

@@ -1,5 +1,6 @@
-"""A partition leader asks for a new ISR (KIP-497). The checks, and their order, are those of Kafka's
-ReplicationControlManager.
+"""Decides on a leader's request to change the ISR (KIP-497).
+
+The checks and their order are those of Kafka's ReplicationControlManager.
 
 Each partition gets its own result. If the last replica of a reassignment joins the ISR here, that may complete the
 reassignment (KIP-455). If a leader is in controlled shutdown and no other replica could take over, the first replica
@@ -24,7 +25,7 @@ _ID_LENGTH = 16
 
 
 def decide_alter_partition(image: MetadataImage, command: command_pb2.AlterPartitionCommand) -> ControllerResult:
-    """Changes the ISRs that may be changed."""
+    """Applies each valid ISR change of the command, and returns an error for each of the others."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
@@ -58,7 +59,7 @@ class _AlterPartition:
         partition = topic.partitions[entry.partition]
         key = TopicIdPartition(topic_id, entry.partition)
         if key in self._seen:
-            # The first entry has raised the partition epoch, whatever this one says.
+            # The command names this partition twice, and the first entry may have raised the partition epoch.
             return _refusal(entry, ErrorCode.INVALID_UPDATE_VERSION)
         self._seen.add(key)
         error = self._error(partition, entry)
@@ -80,8 +81,8 @@ class _AlterPartition:
             return _success(partition)
         self.records.append(changed.to_record())
         if changed.leader != self._sender:
-            # The sender was removed, by a completed reassignment or by its own shutdown. As in Kafka, that gives both
-            # an error and a record.
+            # The sender no longer leads, because a reassignment has completed or it is shutting down. As in Kafka, the
+            # change takes effect although the sender gets an error.
             return _refusal(entry, ErrorCode.NEW_LEADER_ELECTED)
         return _success(changed)
 

@@ -1,4 +1,4 @@
-"""The life of a broker in the cluster: registration, fencing, controlled shutdown (KIP-631, 841, 966).
+"""Decides on the registration, fencing and controlled shutdown of brokers (KIP-631, KIP-841, KIP-966).
 
 A registered broker is in one of these states:
 
@@ -132,9 +132,9 @@ def _worker_of(command: command_pb2.RegisterBrokerCommand) -> BrokerId | None:
 def _worker_error(
     image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None
 ) -> ItemError | None:
-    """Returns an error if a registration contradicts what is known of the broker and its workers.
+    """Returns an error if a registration would change which brokers share a node.
 
-    Replicas were placed by what is known of their brokers, so no registration may change that (rule 30).
+    Replicas were placed so that no node holds two of a partition, and a registration must not undo that (rule 30).
     """
     broker_id = BrokerId(command.broker_id)
     worker_of = _worker_of(command)
@@ -157,7 +157,10 @@ def _worker_error(
 
 
 def _shared_partition(image: MetadataImage, broker_id: BrokerId, node_id: BrokerId) -> str | None:
-    """Returns a partition with replicas on both. A broker keeps its replicas when it is unregistered."""
+    """Returns the name of a partition that has replicas on both the broker and the node, if there is one.
+
+    Even a broker that is not registered can have replicas, because they stay assigned when it is unregistered.
+    """
     for topic, partition in image.partitions():
         if broker_id in partition.replicas and node_id in map(image.node_of, partition.replicas):
             return f"{topic.name}-{partition.partition}"
@@ -167,9 +170,9 @@ def _shared_partition(image: MetadataImage, broker_id: BrokerId, node_id: Broker
 def _missing_folder_error(image: MetadataImage, broker: BrokerRegistration) -> ItemError | None:
     """Rejects a broker with a new log folder if its previous folder holds the last copy of a partition.
 
-    A disk may not be mounted, or the path may be wrong. If the broker were accepted, it would be removed from the
-    partition, which nobody could lead then, even with the right folder back. Apache Kafka does not start on an
-    unformatted folder.
+    A disk may not be mounted, or the path may be wrong. If the broker were accepted, it would stop being eligible, and
+    the partition would stay without a leader even after the right folder is back. For comparison, Apache Kafka does not
+    start on an unformatted folder.
     """
     held = _last_copies(image, broker.broker_id)
     if held is None:
@@ -183,7 +186,7 @@ def _missing_folder_error(image: MetadataImage, broker: BrokerRegistration) -> I
 
 
 def _last_copies(image: MetadataImage, broker_id: BrokerId) -> str | None:
-    """Describes the partitions whose committed records only this broker has completely; None if there are none."""
+    """Describes the partitions for which only this broker has all committed records, or returns None."""
     held = [
         f"{topic.name}-{partition.partition}"
         for topic, partition in image.partitions()
@@ -195,7 +198,7 @@ def _last_copies(image: MetadataImage, broker_id: BrokerId) -> str | None:
 
 
 def _registration_problem(command: command_pb2.RegisterBrokerCommand) -> str | None:
-    """Describes what is malformed, if anything."""
+    """Returns a message if the registration is malformed, otherwise None."""
     if command.broker_id < 0:
         return f"broker id {command.broker_id} is below 0"
     if len(command.incarnation_id) != _ID_LENGTH or len(command.log_dir_id) != _ID_LENGTH:
@@ -289,7 +292,10 @@ def _registered(image: MetadataImage, records: list[MetadataRecord], broker_epoc
 
 
 def decide_fence_brokers(image: MetadataImage, command: command_pb2.FenceBrokersCommand) -> ControllerResult:
-    """Fences the brokers that are still registered under the given epoch, and ignores the others."""
+    """Fences brokers, removes them from every ISR, and elects new leaders for their partitions.
+
+    A broker that is already fenced, or is no longer registered under the given epoch, is ignored.
+    """
     fenced = []
     for entry in command.brokers:
         broker = image.brokers.get(BrokerId(entry.broker_id))
@@ -309,7 +315,7 @@ def decide_fence_brokers(image: MetadataImage, command: command_pb2.FenceBrokers
 
 
 def decide_unfence_broker(image: MetadataImage, command: command_pb2.UnfenceBrokerCommand) -> ControllerResult:
-    """Unfences a broker. It becomes leader of partitions without a leader if it is eligible, and has not restarted."""
+    """Unfences a broker, and elects it for the leaderless partitions that it may lead without a comparison of logs."""
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -338,9 +344,9 @@ def decide_controlled_shutdown(
 ) -> ControllerResult:
     """Moves leaderships away from a broker, and removes it from ISRs, wherever another replica can lead (rule 26).
 
-    The command may be repeated; each time it does what has become possible. If the broker is the last in the ISR and
-    nobody can take over, it leads until a replica catches up (`alter_partition.py`) or it has stopped, so that the
-    partition has a leader as long as possible.
+    The command may be repeated, and then moves the leaderships that could not be moved before. If no other replica can
+    take over, the broker leads until one catches up (`alter_partition.py`) or until it has stopped, so that the
+    partition has a leader for as long as possible.
     """
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
@@ -372,10 +378,10 @@ def decide_controlled_shutdown(
 def decide_set_broker_maintenance(
     image: MetadataImage, command: command_pb2.SetBrokerMaintenanceCommand
 ) -> ControllerResult:
-    """Moves the leaderships away from a broker and its workers, which stay in sync; or lets them lead again.
+    """Starts or ends the maintenance of a broker and its workers.
 
-    It leads on where no other replica is in sync, until one is. When it may lead again, preferred elections bring its
-    partitions back.
+    During maintenance, their replicas stay in sync but give up their leaderships. A partition with no other replica in
+    sync keeps its leader until there is one. Afterwards, preferred elections move the leaderships back.
     """
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
@@ -401,7 +407,8 @@ def decide_set_broker_maintenance(
 def decide_unregister_broker(image: MetadataImage, command: command_pb2.UnregisterBrokerCommand) -> ControllerResult:
     """Unregisters a broker that will not return. Its replicas stay assigned until they are reassigned.
 
-    This is rejected while it holds the last copy of a partition, which nobody could lead then, even if it came back.
+    This is rejected while it holds the last copy of a partition. That partition would stay without a leader, even if
+    the broker came back.
     """
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
@@ -422,7 +429,10 @@ def decide_unregister_broker(image: MetadataImage, command: command_pb2.Unregist
 
 
 def _removal_records(image: MetadataImage, gone: AbstractSet[BrokerId], *, lost: bool = False) -> list[MetadataRecord]:
-    """Removes brokers from every ISR, and with `lost` from the ELR too."""
+    """Returns the records that remove brokers from every ISR and replace them as leaders.
+
+    With `lost`, they are also removed from the ELR.
+    """
     live = LiveBrokers.of(image).without(gone)
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:

@@ -1,19 +1,20 @@
-"""Elects leaders. Only this module turns a wanted change into the next state of a partition (Kafka's
-PartitionChangeBuilder).
+"""Elects leaders, and computes the next state of a partition, like Kafka's PartitionChangeBuilder.
 
-A leader stays as long as it is fit: active (registered, unfenced, not shutting down) and in the ISR. Otherwise the
-first replica, in the order of the assignment, that is active and in the ISR takes over. If the ISR is empty, the
-eligible leader replicas are used instead (ELR, KIP-966). If none of them is active either, the partition has no leader,
-unless an unclean election was requested. A leader that is shutting down, and that nobody can replace, leads until it
-has stopped. A broker in maintenance leads only what no other replica can.
+A leader stays as long as it is fit, which means active (registered, unfenced and not shutting down) and in the ISR.
+Otherwise the first fit replica in the assignment takes over. If the ISR is empty, the eligible leader replicas are used
+instead (ELR, KIP-966). If none of them is active either, the partition has no leader, unless an unclean election was
+requested. A leader that is shutting down and cannot be replaced leads until it has stopped. A broker in maintenance
+leads only the partitions that no other replica can lead.
 
-The ELR holds replicas that left the ISR while it was smaller than min.insync.replicas, or that made it so by leaving.
-The high watermark does not advance then (rule 6), so they hold every committed record and may lead. The ELR is empty
-whenever the ISR is large enough.
+The ELR holds the replicas that left the ISR while it was smaller than min.insync.replicas, or that made it too small by
+leaving. The high watermark does not advance in that state (rule 6), so they hold every committed record and may lead.
+The ELR is empty whenever the ISR is large enough.
 
-A member of the ELR that has restarted may have lost records without knowing it, so it is not elected here. Nor is a
-replica elected uncleanly because of its topic's settings. The partition stays without a leader until the active
-controller has compared the logs (rule 37, controller/elections/), and `elect_by_logs` carries out the result.
+A member of the ELR that has restarted may have lost records without knowing it, so it is not elected right away. The
+partition stays without a leader until the active controller has compared the logs (rule 37, controller/elections/), and
+`elect_by_logs` applies the result. The same goes for unclean elections that a topic's settings allow.
+
+Start with `PartitionChange.build`. "Elections" in docs/internals/glossary.md explains the terms.
 """
 
 from __future__ import annotations
@@ -53,14 +54,14 @@ class LiveBrokers:
     active: frozenset[BrokerId]  # may lead and be in an ISR
     leaving: frozenset[BrokerId]  # in controlled shutdown: may go on leading if there is no other replica
     in_maintenance: frozenset[BrokerId] = frozenset()  # lead only if there is no other replica
-    workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # with the broker that has started each
+    workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # maps each worker to the broker that started it
     broker_epochs: Mapping[BrokerId, BrokerEpoch] = field(default_factory=dict)  # of all registered brokers
     metadata_end_offset: int = 0
-    shut_down: frozenset[BrokerId] = frozenset()  # were told to stop, whether they are still leaving or not
+    shut_down: frozenset[BrokerId] = frozenset()  # in controlled shutdown, including those that are already fenced
 
     @classmethod
     def of(cls, image: MetadataImage) -> LiveBrokers:
-        """Reads them from the image."""
+        """Returns the available brokers of a metadata image."""
         brokers = image.brokers.values()
         return cls(
             active=frozenset(broker.broker_id for broker in brokers if broker.active),
@@ -89,7 +90,7 @@ class LiveBrokers:
         return replica in partition.uncompared_replicas or self.has_restarted(replica, partition)
 
     def can_depose(self, partition: PartitionImage) -> bool:
-        """Returns True if it has a leader, and a comparison of the logs would find the next one."""
+        """Returns True if the partition has an active leader, and a comparison of the logs could find the next one."""
         holders = (*partition.isr, *partition.eligible_leader_replicas)
         return partition.leader in self.active and all(replica in self.broker_epochs for replica in holders)
 
@@ -110,7 +111,7 @@ class LiveBrokers:
 
 
 class TopicRules:
-    """The settings that elections depend on. Each topic is read only once from the image."""
+    """Looks up the topic settings that elections depend on, and caches them for the partitions of a topic."""
 
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
@@ -130,10 +131,10 @@ class TopicRules:
 
 @dataclass(slots=True)
 class PartitionChange:
-    """A wanted change of one partition. Fields that are None do not change. `build` returns the result."""
+    """A requested change to one partition, which `build` computes. A field that is None keeps its current value."""
 
     partition: PartitionImage
-    live: LiveBrokers  # as of after the change
+    live: LiveBrokers  # the brokers as they will be after the change
     config: TopicConfig
     election: Election = Election.ONLINE
     isr: tuple[BrokerId, ...] | None = None
@@ -144,16 +145,16 @@ class PartitionChange:
     target_replicas: tuple[BrokerId, ...] | None = None
     leader_recovery_state: LeaderRecoveryState | None = None
     lost: AbstractSet[BrokerId] = frozenset()  # replicas with untrusted data, which leave ISR and ELR
-    wiped: AbstractSet[BrokerId] = frozenset()  # those of them whose disk was replaced
+    wiped: AbstractSet[BrokerId] = frozenset()  # the lost replicas whose disk was replaced, or that were unregistered
     emptied: AbstractSet[BrokerId] = frozenset()  # replicas that now begin with an empty log
     is_lossy: bool = False  # the only replica may have lost records
-    new_leader_epoch: bool = False  # also if the leader stays
+    new_leader_epoch: bool = False  # raise the leader epoch even if the leader stays
     uncompared_replicas: tuple[BrokerId, ...] | None = None
     conflicting_replicas: tuple[BrokerId, ...] | None = None
-    disproves_completeness: bool = False  # a replica that was presumed complete has turned out not to be
-    deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
-    comparison: command_pb2.LogElection | None = None  # what `isr` comes from
-    imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
+    disproves_completeness: bool = False  # an uncompared replica has records that a supposedly complete one lacks
+    deposes: bool = False  # remove the leader, and elect none until the logs are compared; needs an empty `isr`
+    comparison: command_pb2.LogElection | None = None  # the comparison of logs that has chosen `isr`
+    imposed_leader: BrokerId | None = None  # the winner of a requested unclean election
     has_intact_target: bool = False  # a target of the reassignment has reported that its log is intact
 
     def build(self) -> PartitionImage | None:
@@ -192,7 +193,8 @@ class PartitionChange:
         removed = not set(old.replicas) <= set(target.replicas)
         bump = target.leader != old.leader or removed or self.new_leader_epoch or target.is_unclean
         leader_epoch = LeaderEpoch(old.leader_epoch + bump)
-        if old.leader is None and target.leader is not None:  # it may have had none when a restore was noted (rule 51)
+        # A restore raises the leader epochs (rule 51), but this partition may have had no leader at that time.
+        if old.leader is None and target.leader is not None:
             floor = id_floor(last_restore_ms(self.config.klamm_restores))
             leader_epoch = LeaderEpoch(max(leader_epoch, floor + 1))
         return PartitionImage(
@@ -219,7 +221,7 @@ class PartitionChange:
         )
 
     def _set_evidence(self, target: _Target) -> None:
-        """Keeps what the next comparison of logs needs. An unclean election makes all of it void."""
+        """Records what the next comparison of logs needs to know. After an unclean election, none of it is kept."""
         old = self.partition
         was = self.partition.evidence
         uncompared = old.uncompared_replicas if self.uncompared_replicas is None else self.uncompared_replicas
@@ -239,7 +241,8 @@ class PartitionChange:
         if self.live.node_count(target.isr) >= self._min_insync_replicas(target):
             target.evidence = ElectionEvidence(is_unconfirmed=is_unconfirmed, complete_leader_epoch=complete)
             return
-        # A lower min.insync.replicas may let the leader commit, so the ELR and all that goes with it are cleared.
+        # The caller clears the ELR if a lower min.insync.replicas lets the leader commit again. The evidence about its
+        # members is then outdated too.
         is_cleared = self.eligible_leader_replicas is not None and self.comparison is None
         holders = old.isr if is_cleared else (*old.isr, *old.eligible_leader_replicas, *was.last_known_elr)
         others = (*target.isr, *target.eligible_leader_replicas, *target.conflicting_replicas, *self.wiped)
@@ -290,7 +293,7 @@ class PartitionChange:
         if target.leader is None:
             if self.election is Election.UNCLEAN:
                 self._elect_unclean(target)
-        elif not target.isr:  # from the ELR
+        elif not target.isr:  # the leader comes from the ELR
             target.isr = (target.leader,)
             if self._min_insync_replicas(target) <= 1:
                 target.eligible_leader_replicas = ()
@@ -326,19 +329,20 @@ class PartitionChange:
         return None
 
     def _must_be_compared(self, replica: BrokerId, target: _Target) -> bool:
-        is_alone = len(target.replicas) == 1  # as after a cancelled reassignment
+        is_alone = len(target.replicas) == 1  # possible after a cancelled reassignment
         return not is_alone and self.live.must_be_compared(replica, self.partition)
 
     def _elect_unclean(self, target: _Target) -> None:
-        """Elects a partition's only replica. Among several, the active controller compares the logs first."""
+        """Elects a partition's only replica. If there are several, the active controller must compare their logs."""
         if len(target.replicas) == 1 and target.replicas[0] in self.live.active:
             target.impose(target.replicas[0])
 
     def likely_best(self, replicas: Sequence[BrokerId]) -> BrokerId:
-        """Returns the one of these replicas that is likely to have the most records, if no log is known.
+        """Guesses which of these replicas has the most records, for an election in which no log is known.
 
-        The last leader has the most; after it, the order of the assignment counts. All replicas will truncate what the
-        new leader lacks. So those that began with an empty log come last: they may have copied very little.
+        The guess matters because all replicas truncate the records that the new leader lacks. The last leader is the
+        best choice, followed by the others in the given order. Replicas that began with an empty log come last, because
+        they may have copied very little.
         """
         last = self.partition.leader if self.partition.leader is not None else self.partition.last_known_leader
         return min(replicas, key=lambda replica: (self._is_empty(replica), replica != last))
@@ -425,7 +429,7 @@ _Entry = TypeVar("_Entry", bound=_Named)
 def named_partitions(
     image: MetadataImage, entries: Iterable[_Entry]
 ) -> Iterator[tuple[TopicImage, PartitionImage, _Entry]]:
-    """Yields the partitions that the entries of a command name, each once, and only those that exist."""
+    """Yields each existing partition that the entries of a command name, with its first entry."""
     topics: dict[bytes, TopicImage | None] = {}
     seen: set[tuple[bytes, int]] = set()
     for entry in entries:
@@ -450,7 +454,10 @@ def unchanged_brokers(command: command_pb2.ElectByLogsCommand, live: LiveBrokers
 def elect_by_logs(
     change: PartitionChange, result: command_pb2.LogElection, heard: AbstractSet[BrokerId]
 ) -> PartitionImage | None:
-    """Completes an empty change with the result of a comparison, and builds it. None: the result is outdated."""
+    """Applies the result of a comparison to an empty `change`, and returns the partition after it.
+
+    `heard` holds the brokers whose compared logs are still valid. Returns None if the result is outdated.
+    """
     partition = change.partition
     isr = broker_ids(result.isr)
     if partition.leader is not None or partition.partition_epoch != result.partition_epoch:
@@ -480,7 +487,7 @@ def elect_by_logs(
 
 
 def decide_elect_leaders(image: MetadataImage, command: command_pb2.ElectLeadersCommand) -> ControllerResult:
-    """Elects preferred leaders; or, for partitions without one, leaders that may lack committed records (KIP-460)."""
+    """Holds the preferred or unclean elections that a user or the leader balancer has requested (KIP-460)."""
     if command.election_type not in (command_pb2.ELECTION_PREFERRED, command_pb2.ELECTION_UNCLEAN):
         return refused(ErrorCode.INVALID_REQUEST, f"unknown election type {command.election_type}")
     if command.all_partitions and command.partitions:
@@ -529,7 +536,7 @@ def _outcome(topic_name: str, partition: int, error: ItemError | None) -> comman
 
 
 class _Elector:
-    """The elections of one command, which name each partition once."""
+    """Holds the elections of one command, and collects their records. Call `elect` only once for each partition."""
 
     def __init__(self, image: MetadataImage, command: command_pb2.ElectLeadersCommand) -> None:
         self._live = LiveBrokers.of(image)
@@ -543,7 +550,7 @@ class _Elector:
         self.records: list[MetadataRecord] = []
 
     def elect(self, topic: TopicImage, partition: PartitionImage) -> ItemError | None:
-        """Adds the record of a change, or returns the reason why there is none."""
+        """Elects a leader and adds the change to `records`, or returns the reason why no leader was elected."""
         change = PartitionChange(partition, self._live, self._rules.of(topic.name))
         if self._leader is not None:
             changed = self._impose(change, self._leader)
@@ -575,7 +582,7 @@ class _Elector:
     def _elect_unseen(self, change: PartitionChange) -> PartitionImage | None:
         """Elects a leader whose log was not compared.
 
-        Without a description of the logs, a member of the ELR is the best guess, and loses no records.
+        If the logs are unknown, a member of the ELR is the best choice, because it should hold every committed record.
         """
         partition = change.partition
         active = [replica for replica in partition.replicas if replica in self._live.active]

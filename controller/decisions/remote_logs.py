@@ -1,8 +1,8 @@
-"""A partition's leader commits what the bucket has of it.
+"""Decides on changes to the metadata of the bucket, above all to the list of each partition's objects.
 
-The command counts only if its sender leads in that epoch, and has started from the current generation. An object's name
-has the generation that was meant to list it. So an object that is not listed, and whose generation is not above the
-committed one, can never be listed. Anybody may delete it, without asking a clock.
+Only the current leader may replace a partition's list, and only if it started from the list's current generation. An
+object's name contains the generation that was meant to list it. So if that generation has been reached and the object
+is not listed, it never will be. Any broker may then delete it, without relying on a clock.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from .result import ControllerResult, refused
 
 
 def decide_commit_remote_log(image: MetadataImage, command: CommitRemoteLogCommand) -> ControllerResult:
-    """Replaces the record of one partition."""
+    """Replaces the record that lists a partition's objects in the bucket."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
@@ -55,7 +55,7 @@ def decide_claim_round(image: MetadataImage, command: ClaimRoundCommand) -> Cont
 def decide_set_bucket_marker(image: MetadataImage, command: SetBucketMarkerCommand) -> ControllerResult:
     """Decides on a new marker for the bucket.
 
-    Of brokers that propose a marker at the same time, the first one wins. The others find it in the metadata.
+    If several brokers propose a marker at the same time, the first one wins. The others find it in the metadata.
     """
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
@@ -66,8 +66,10 @@ def decide_set_bucket_marker(image: MetadataImage, command: SetBucketMarkerComma
 
 
 def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataRecord]:
-    """Returns the records that end a topic's tiering. They must be committed with the setting that ends it, because
-    from then on the disks drop records without waiting for the bucket.
+    """Returns the records that end a topic's tiering.
+
+    They must be committed together with the setting that ends it, because from then on the brokers delete records from
+    their disks without waiting for the upload.
     """
     topic = image.topics[topic_name]
     records = []

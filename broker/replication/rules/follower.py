@@ -1,12 +1,13 @@
 """The rules for the follower of one partition: they turn the leader's response into an action on the local log.
 
-A follower truncates at the point where epochs diverge and nowhere else, never to a high watermark (rule 12; KIP-101,
-KIP-279, KIP-320). The leader names the largest epoch it has that is not above ours, and that epoch's end. If we hold
-that epoch too, the logs agree up to the nearer of the two ends. If we do not, we cut back to the end of our largest
-smaller epoch and ask again, with that epoch now our last.
+A follower truncates only where the leader epochs diverge, never to a high watermark (rule 12; KIP-101, KIP-279,
+KIP-320). The leader names its largest epoch that is not above the follower's last one, and the offset where that epoch
+ends. If the follower has that epoch too, the logs agree up to the smaller of the two end offsets. If not, it truncates
+to the end of its own next smaller epoch, and fetches again from there.
 
-`decide` says what it takes to follow this leader. Before that deletes a record, the guard must agree (rule 36):
-`guard_cut` for a truncation or a new beginning, and `judge_log_start` for a later log start. Pure.
+`decide` returns the action that makes the local log match the leader's. Before an action deletes records, the *guard*
+checks that no committed record is lost (rule 36): `guard_cut` checks truncating or emptying the log, and
+`judge_log_start` checks advancing its start offset. Pure.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _OUR_LEADER_EPOCH_IS_OLD: Final = frozenset(
 
 
 class LocalLog(Protocol):
-    """What the core has to know of the local log."""
+    """The part of the follower's log that these rules read."""
 
     @property
     def log_start_offset(self) -> Offset: ...
@@ -40,7 +41,7 @@ class LocalLog(Protocol):
 
 
 class LeaderResponse(Value):
-    """The leader's answer for one partition, but for the record bytes."""
+    """The leader's response for one partition, without the records themselves."""
 
     def __init__(
         self,
@@ -52,63 +53,64 @@ class LeaderResponse(Value):
         diverging_epoch: tuple[LeaderEpoch, Offset] | None,
         has_records: bool,
     ) -> None:
-        self.leader_epoch: Final = leader_epoch  # under which it was asked; the leader's own, but with an error
-        self.fetch_offset: Final = fetch_offset  # of the position that was answered
+        self.leader_epoch: Final = leader_epoch  # the epoch in the request; also the leader's, unless `error` is set
+        self.fetch_offset: Final = fetch_offset  # the offset in the request
         self.error: Final = error
         self.high_watermark: Final = high_watermark
         self.log_start_offset: Final = log_start_offset
-        self.diverging_epoch: Final = diverging_epoch  # largest epoch of the leader's not above ours; its end
+        # If the logs diverge: the leader's largest epoch that is not above the follower's, and its end offset.
+        self.diverging_epoch: Final = diverging_epoch
         self.has_records: Final = has_records
 
 
 @dataclass(frozen=True, slots=True)
 class AppendRecords:
-    """Append the records, if any; then take over high watermark and log start; then ask for more."""
+    """Append the records, if any, adopt the leader's high watermark and log start offset, and fetch again."""
 
 
 @dataclass(frozen=True, slots=True)
 class TruncateTo:
-    """Truncate log and epoch cache, even where the log is no longer than that (rule 14); then ask again."""
+    """Truncate the log and fetch again. The epoch cache is truncated even if the log already ends there (rule 14)."""
 
     offset: Offset
 
 
 @dataclass(frozen=True, slots=True)
 class StartOverAt:
-    """Nothing of the local log is in the leader's: drop all of it and go on from the leader's log start."""
+    """The two logs have no records in common: empty the local log, and continue at `offset`."""
 
     offset: Offset
 
 
 @dataclass(frozen=True, slots=True)
 class AskAgain:
-    """The answer is to a question no longer open; ask from where the log stands."""
+    """The log end has moved since the request was sent: ignore the response, and fetch from the current log end."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackOff:
-    """Wait before asking again."""
+    """Wait before fetching again."""
 
     error: ErrorCode
-    for_metadata: bool  # newer metadata will end this; asking again is only a precaution
+    for_metadata: bool  # True if newer metadata will resolve the error, so that the retry is only a precaution
 
 
 @dataclass(frozen=True, slots=True)
 class Discard:
-    """The answer belongs to another leader epoch: do nothing (rule 11)."""
+    """The response belongs to another leader epoch: do nothing (rule 11)."""
 
 
 class Objection(Enum):
-    """Why a follower does not delete what its leader lacks."""
+    """The reason why a follower refuses to delete records that its leader lacks."""
 
-    COMMITTED = auto()  # some of it is below its high watermark
-    UNCOMPARED = auto()  # the controllers must say first whether it may be committed
-    LOG_START = auto()  # nothing explains why the leader's log starts after it
+    COMMITTED = auto()  # some of the records are below the follower's high watermark
+    UNCOMPARED = auto()  # they may be committed, and the controllers have not compared this log yet
+    LOG_START = auto()  # the leader's log starts after them, and no deletion explains that
 
 
 @dataclass(frozen=True, slots=True)
 class StopFollowing:
-    """Keep the records with these offsets, ask no more, and tell the controllers."""
+    """Keep the records with these offsets, stop fetching, and report the conflict to the controllers."""
 
     objection: Objection
     first_offset: Offset
@@ -117,7 +119,10 @@ class StopFollowing:
 
 @dataclass(frozen=True, slots=True)
 class SetAsideFirst:
-    """Copy the records with these offsets; then ask again. `is_overruled`: an unclean election has cost them."""
+    """Set aside a copy of the records with these offsets, and then fetch again.
+
+    `is_overruled` is True if an unclean election is the reason for deleting them.
+    """
 
     first_offset: Offset
     end_offset: Offset
@@ -132,7 +137,7 @@ _DISCARD: Final = Discard()
 
 
 def decide(leader_epoch: LeaderEpoch, log: LocalLog, response: LeaderResponse) -> Action:
-    """Decides what a follower in `leader_epoch` does with the leader's answer."""
+    """Decides what a follower in `leader_epoch` does with the leader's response."""
     if response.leader_epoch != leader_epoch:
         return _DISCARD
     if response.error is ErrorCode.NONE:
@@ -150,8 +155,8 @@ def decide(leader_epoch: LeaderEpoch, log: LocalLog, response: LeaderResponse) -
 
 def _truncation(log: LocalLog, epoch: LeaderEpoch, leaders_end_offset: Offset, leaders_start: Offset) -> Action:
     ours, our_end_offset = log.end_offset_for_epoch(epoch)
-    # None, or the epoch itself at our first offset, stand for "older than all we have": then nothing of ours is known
-    # to be the leader's, and the end is where our oldest epoch begins.
+    # If the leader's epoch is older than all of ours, the lookup returns None or that same epoch, with the start of our
+    # oldest epoch as its end. Then none of our records is known to match the leader's.
     agreed = min(our_end_offset, leaders_end_offset) if ours is None or ours == epoch else our_end_offset
     if agreed < log.log_start_offset:
         return StartOverAt(max(agreed, leaders_start))
@@ -171,19 +176,19 @@ def _out_of_range(log: LocalLog, response: LeaderResponse) -> Action:
 
 
 class LogStart(Enum):
-    """What a follower makes of its leader's log start."""
+    """A follower's verdict on its leader's log start offset."""
 
-    EXPLAINED = auto()  # it may delete its records below that
-    NOT_DUE = auto()  # a leader deleted them for their age, but its clock or this one is wrong
+    EXPLAINED = auto()  # the leader deleted the earlier records on purpose, so the follower may too
+    NOT_DUE = auto()  # a leader deleted them as expired, but by the follower's clock they are not
     UNEXPLAINED = auto()  # the leader has lost them
 
 
 class Explanation(NamedTuple):
-    """What the leader says about records that it lacks. See `log/log_state.py` for the first two."""
+    """The leader's explanation for the records that it lacks. `log/log_state.py` describes the first two fields."""
 
     explained_to: Offset
     due_ms: int = 0
-    gap_end_offset: Offset = Offset(0)  # from where the logs diverge up to here, compaction has removed its records
+    gap_end_offset: Offset = Offset(0)  # compaction has removed its records from the point of divergence to here
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,12 +199,14 @@ class Standing:
     now_ms: int = 0
     accepted_due_ms: int = 0
     first_batch_offset: Callable[[Offset], Offset] = Offset  # skips a gap that compaction has left at this offset
-    starts_over: bool = False  # a truncation makes it copy the whole log again, because compaction relied on the tail
-    is_overruled: bool = False  # it has not followed any leader since an unclean election that somebody asked for
-    must_keep: bool = False  # the controllers have not compared its log, so its high watermark may say too little
+    starts_over: bool = False  # truncating would empty the log, because compaction relied on the truncated records
+    is_overruled: bool = False  # there was a requested unclean election, and it has not followed any leader since
+    # The controllers have not compared its log, so records above its high watermark may be committed.
+    must_keep: bool = False
     was_disputed: bool = False  # it has refused to delete these records before
-    keeps_copy: bool = False  # it copies the log again for its own reasons (rule 41), and its log was once complete
-    set_aside: range = range(0)  # offsets of which a copy is on disk
+    # It is copying the log again because of compaction (rule 41), and its old log was once complete.
+    keeps_copy: bool = False
+    set_aside: range = range(0)  # the offsets that have already been set aside
 
 
 def judge_log_start(
@@ -207,8 +214,9 @@ def judge_log_start(
 ) -> LogStart:
     """Decides whether a follower may delete its records below the leader's log start.
 
-    It does not apply the topic's settings, which may have changed since. What was too old at a time that has passed is
-    too old now. So its own clock can make it keep more, but never delete more.
+    The follower does not check the topic's retention settings, which may have changed since the deletion. It only
+    checks that the time at which the records expired has passed. So a wrong clock on the follower can make it keep more
+    records, but never delete more.
     """
     end = min(leaders_start, log.log_end_offset)
     if end <= log.log_start_offset:
@@ -226,7 +234,7 @@ def guard_cut(
     explanation: Explanation,
     standing: Standing,
 ) -> Action:
-    """Returns `action`, which `decide` has chosen, if the follower may carry it out now."""
+    """Returns `action` if it loses no committed record, and otherwise `StopFollowing` or `SetAsideFirst`."""
     start, end = log.log_start_offset, log.log_end_offset
     starts_over = standing.starts_over or isinstance(action, StartOverAt)
     is_overruled = standing.is_overruled
@@ -255,10 +263,9 @@ def guard_cut(
 
 
 def is_earlier_topic(last_epoch: LeaderEpoch | None, first_leader_epoch: LeaderEpoch) -> bool:
-    """Returns whether a log with the name of a partition, but another topic id, can be that of a topic that was
-    deleted.
+    """Returns True if a log with a partition's name, but another topic id, can belong to a deleted topic.
 
-    A topic that is created again begins above the epochs of the deleted one (rule 1). So a log that has the partition's
-    own epochs is the partition's own, and its topic id is wrong.
+    A topic that is created again begins above the epochs of the deleted one (rule 1). So a log that has the current
+    partition's epochs belongs to that partition, and only its topic id is wrong.
     """
     return last_epoch is None or last_epoch < first_leader_epoch

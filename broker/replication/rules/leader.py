@@ -1,17 +1,15 @@
-"""The leader of one partition, as a pure core: follower progress goes in, the high watermark and ISR changes come out.
+"""The rules for the leader of one partition: when the high watermark advances, and when the ISR should change.
 
-It knows no log, no clock and no stream. Its owner reports what happened (`appended`, `follower_fetched`, `ticked`,
-`alter_partition_answered`, `metadata_changed`) and carries out the effects that these return, in their order. While
-this broker leads, the core keeps the high watermark.
+`LeaderState` uses no log, clock or stream. Its owner reports what happened (`appended`, `follower_fetched`, `ticked`,
+`alter_partition_answered`, `metadata_changed`), and carries out the returned effects in order.
 
-The rules are Kafka's (`Partition.scala`), by the numbers of the design: 4 and 5 high watermark, 6 min.insync.replicas
-(KIP-966), 7 and 8 who may join (KIP-841, KIP-903), 9 one change in flight (KIP-497). Two things differ.
+It keeps these rules of docs/internals/rules.md, which follow Kafka's `Partition.scala`: 4 and 5 for the high watermark,
+6 for min.insync.replicas (KIP-966), 7 and 8 for joining the ISR (KIP-841, KIP-903), and 9 for one ISR change at a time
+(KIP-497). docs/internals/architecture.md lists where they differ from Kafka's.
 
-A follower here does not poll: it arms a position and waits. So one that stands at the log end counts as caught up until
-the moment of the next append, or of the next question (`confirmations.py`), however long ago it was last heard from.
+A follower sends its position once, and then waits for records. So a follower at the log end counts as caught up until
+the next append, or until the leader asks it for a confirmation (`confirmations.py`).
 
-And a member of the ISR may take several fetches to reach an earlier log end; Kafka allows one. This leader appends a
-producer's next requests while the first waits for the followers, so a busy producer keeps them several fetches behind.
 Pure.
 """
 
@@ -28,11 +26,11 @@ from .isr import IsrProposal, IsrResult, IsrState, Verdict
 from .offsets import UNKNOWN_OFFSET
 
 _REFUSED_WAIT_MS: Final = 500
-"""After the controllers refused a follower as ineligible, others may be proposed first."""
+"""How long a follower that the controllers refused as ineligible must wait, so that others can be proposed first."""
 
 
 class HighWatermarkAdvanced(Value):
-    """Everything below is committed: answer the requests that waited for it."""
+    """The records below this offset are committed, so the requests that waited for them can be answered."""
 
     def __init__(self, high_watermark: Offset) -> None:
         self.high_watermark: Final = high_watermark
@@ -40,14 +38,14 @@ class HighWatermarkAdvanced(Value):
 
 @dataclass(frozen=True, slots=True)
 class SendAlterPartition:
-    """Ask the controller for another ISR; ask again until it answers."""
+    """Ask the controller to change the ISR, and repeat the request until it answers."""
 
     proposal: IsrProposal
 
 
 @dataclass(frozen=True, slots=True)
 class IsrChanged:
-    """The committed ISR has changed, or whether it is large enough."""
+    """The committed ISR or min.insync.replicas has changed."""
 
     isr: frozenset[BrokerId]
     under_min_isr: bool
@@ -55,7 +53,7 @@ class IsrChanged:
 
 @dataclass(frozen=True, slots=True)
 class AskFollowers:
-    """Ask all followers whether they still follow: one may join the ISR if it does."""
+    """Ask all followers to confirm that they still follow, because one of them may then join the ISR."""
 
 
 Effect = HighWatermarkAdvanced | SendAlterPartition | IsrChanged | AskFollowers
@@ -70,23 +68,24 @@ class FollowerProgress:
     last_caught_up_ms: int | None  # None: never in this epoch
     log_end_offset: Offset = UNKNOWN_OFFSET
     broker_epoch: BrokerEpoch | None = None
-    target_offset: Offset = UNKNOWN_OFFSET  # the leader's log end at an earlier fetch, which it is trying to reach
+    target_offset: Offset = UNKNOWN_OFFSET  # the leader's log end at an earlier fetch, which the follower must reach
     target_ms: int | None = None  # the time of that fetch; None: there is no target
     refused_until_ms: int = 0
-    asked: bool = False  # whether it still follows; until it answers, its position at the log end proves nothing
-    silent: bool = False  # not heard from since it left the ISR
+    asked: bool = False  # it owes a confirmation; until it sends one, being at the log end proves nothing
+    silent: bool = False  # it has not fetched since it left the ISR
 
     def left_isr(self) -> None:
         """Notes that the follower has left the ISR.
 
-        Its disk may be full, or its broker gone: its last position is no reason to wait for it, nor to take it back.
+        Its disk may be full, or its broker may be down. So its last position must neither hold back the high watermark
+        nor bring it back into the ISR.
         """
         self.last_caught_up_ms = None
         self.target_ms = None
         self.silent = True
 
     def stands_at(self, leader_log_end_offset: Offset) -> bool:
-        """Returns True if the follower is at the log end, and owes no answer."""
+        """Returns True if the follower is known to be waiting at the log end."""
         return self.log_end_offset == leader_log_end_offset and not self.asked and not self.silent
 
     def caught_up(self, leader_log_end_offset: Offset, now_ms: int, lag_time_max_ms: int) -> bool:
@@ -97,7 +96,7 @@ class FollowerProgress:
 
 
 class LeaderState:
-    """One leadership: from the start of a leader epoch to its end."""
+    """The state of a partition's leader during one leader epoch."""
 
     def __init__(
         self,
@@ -115,26 +114,27 @@ class LeaderState:
         now_ms: int,
         workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> None:
-        """Creates the state.
+        """Creates the state at the start of a leader epoch.
 
-        `active_brokers` has the epochs of the brokers that are neither fenced nor leaving. It is shared, and the owner
-        keeps it current.
-
-        `workers` has the replicas that are workers, each with its broker. It is needed only during a reassignment: at
-        no other time are two replicas on one machine.
+        :param active_brokers: the epochs of the brokers that are neither fenced nor shutting down. The mapping is
+            shared, and the owner keeps it current.
+        :param workers: maps the replicas that are workers to their brokers. It is needed only during a reassignment,
+            the only time when two replicas can be on one machine.
         """
         self.broker_id: Final = broker_id
         self.leader_epoch: Final = leader_epoch
         self.leader_epoch_start_offset: Final = log_end_offset
         self.log_end_offset = log_end_offset
         self.high_watermark = high_watermark
-        self.unflushed_offset: Offset | None = None  # from here on, flush.messages wants the records on disk first
+        # Records from this offset on cannot be committed yet, because flush.messages requires a flush first.
+        self.unflushed_offset: Offset | None = None
         self.min_isr = min_isr
         self.isr = IsrState.settled(isr, partition_epoch)
         self._workers = workers
         self._active_brokers = active_brokers
         self._lag_time_max_ms = lag_time_max_ms
-        self.has_log_start: Callable[[BrokerId, int], bool] | None = None  # if set, it is needed to join the ISR
+        # If set, a follower may join the ISR only when this confirms that it has the leader's log start offset.
+        self.has_log_start: Callable[[BrokerId, int], bool] | None = None
         self.followers: dict[BrokerId, FollowerProgress] = {
             replica: FollowerProgress(replica, now_ms if replica in self.isr.committed else None)
             for replica in replicas
@@ -144,7 +144,7 @@ class LeaderState:
 
     @property
     def in_sync_count(self) -> int:
-        """By what the controller has committed. Workers of one broker count once, as they fail together (rule 30)."""
+        """The size of the committed ISR. Workers of one broker count once, because they fail together (rule 30)."""
         workers = self._workers
         if workers:
             return len({workers.get(member, member) for member in self.isr.committed})
@@ -152,24 +152,24 @@ class LeaderState:
 
     @property
     def under_min_isr(self) -> bool:
-        """Fewer in sync than min.insync.replicas."""
+        """True if fewer replicas than min.insync.replicas are in sync."""
         return (self.in_sync_count if self._workers else len(self.isr.committed)) < self.min_isr
 
     @property
     def possible_successors(self) -> frozenset[BrokerId]:
         """The replicas that the controllers may have elected in a later epoch without this leader's knowledge.
 
-        That is a member of the maximal ISR; under min.insync.replicas it may be any replica, for who is eligible then
-        (KIP-966) a leader does not know. Elections that are called unclean are not counted.
+        Normally these are the members of the maximal ISR. Below min.insync.replicas they are all followers, because a
+        leader does not know which ones are eligible (KIP-966). Unclean elections are not considered.
         """
         members = frozenset(self.followers) if self.under_min_isr else self.isr.maximal
         return members - {self.broker_id}
 
     @property
     def settled(self) -> bool:
-        """Nothing is left that time alone could change: whoever may be in the ISR is there, and at the log end.
+        """True if `ticked` has nothing to do: every follower that can be in the ISR is in it, and at the log end.
 
-        Who may not, as its broker is gone, comes back with other metadata.
+        A follower whose broker is down does not count, because its return arrives as a change of the metadata.
         """
         if self.high_watermark < self.log_end_offset and not self.under_min_isr:
             return False
@@ -187,7 +187,7 @@ class LeaderState:
         return self._high_watermark_effects(now_ms)
 
     def appended(self, log_end_offset: Offset, now_ms: int) -> Effects:
-        """Notes that the leader appended: followers that were at the log end were in sync up to this moment."""
+        """Notes that the leader has appended records. Followers at the old log end were caught up until now."""
         for follower in self.followers.values():
             if follower.stands_at(self.log_end_offset):
                 follower.last_caught_up_ms = now_ms
@@ -199,42 +199,43 @@ class LeaderState:
         return self._high_watermark_effects(now_ms)
 
     def asked(self, now_ms: int) -> None:
-        """Notes that all followers are asked whether they still follow: those at the log end were in sync up to this
-        moment.
-        """
+        """Notes that all followers were asked for a confirmation. Those at the log end were caught up until now."""
         for follower in self.followers.values():
             if follower.stands_at(self.log_end_offset):
                 follower.last_caught_up_ms = now_ms
             follower.asked = True
 
     def nobody_asked(self) -> None:
-        """Notes that the leadership ended: no follower owes an answer."""
+        """Cancels the confirmations that followers owe, because the leadership has ended."""
         for follower in self.followers.values():
             follower.asked = False
 
     def confirmed(self, broker_id: BrokerId) -> None:
-        """Notes that a follower has answered all that it was asked."""
+        """Notes that a follower has sent every confirmation that it was asked for."""
         if (follower := self.followers.get(broker_id)) is not None:
             follower.asked = False
 
     def follower_fetched(
         self, broker_id: BrokerId, broker_epoch: BrokerEpoch, fetch_offset: Offset, now_ms: int
     ) -> Effects:
-        """Notes that a replica holds this leader's log up to `fetch_offset`: epochs were checked and do not diverge
-        there.
+        """Notes that a follower has the leader's log up to `fetch_offset`.
+
+        This may advance the high watermark, or propose the follower for the ISR. The caller must have checked that the
+        two logs do not diverge.
         """
         follower = self.followers[broker_id]
         if fetch_offset < follower.log_end_offset:
-            follower.last_caught_up_ms = None  # it lost its log: nothing may wait for it, and it must join again
+            follower.last_caught_up_ms = None  # it has lost records, so its earlier progress no longer counts
             follower.target_ms = None
         elif fetch_offset >= self.log_end_offset:
             follower.last_caught_up_ms = now_ms
             follower.target_ms = None
         elif follower.target_ms is not None and fetch_offset >= follower.target_offset:
-            # It has everything that was in the log at that time.
+            # It now has everything that the leader had at `target_ms`, so it was caught up as of that time.
             follower.last_caught_up_ms = max(follower.last_caught_up_ms or 0, follower.target_ms)
             follower.target_ms = None
-        # Outside the ISR it must reach the target with one fetch, because the high watermark then waits for it.
+        # A member of the ISR keeps its target until it reaches it. Any other follower must reach it with one fetch,
+        # because the high watermark waits for every follower that counts as caught up.
         if follower.target_ms is None or broker_id not in self.isr.maximal:
             follower.target_ms = now_ms
             follower.target_offset = self.log_end_offset
@@ -277,10 +278,11 @@ class LeaderState:
         now_ms: int,
         workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> Effects:
-        """Adopts the state of the partition as the controller has it now, in the same leader epoch.
+        """Applies the partition's new metadata, within the same leader epoch.
 
-        The minimum goes with the ISR: it is raised when a reassignment has added a replica, and that one may be gone by
-        then. By the old minimum the high watermark would pass what it holds, and it may be elected (rule 6).
+        The ISR and min.insync.replicas must change together. The minimum can rise when a reassignment adds a replica,
+        and that replica may already have left the ISR again. Under the old minimum, the high watermark would then pass
+        its log end, although it can still be elected (rule 6).
         """
         if partition_epoch < self.isr.partition_epoch:
             return self.min_isr_changed(min_isr, now_ms)
@@ -328,13 +330,14 @@ class LeaderState:
         return (HighWatermarkAdvanced(committed),)
 
     def _waits_for(self, follower: FollowerProgress, now_ms: int) -> bool:
-        """Returns True if a follower outside the ISR is so close that running ahead could keep it out for good."""
+        """Returns True if the high watermark should wait for this follower although it is outside the ISR.
+
+        It is about to join, and might never reach a high watermark that keeps moving ahead.
+        """
         return follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms) and self._eligible(follower)
 
     def _eligible(self, follower: FollowerProgress) -> bool:
-        """Returns True if the follower is unfenced, is not leaving, and fetches with the broker epoch that the metadata
-        has (KIP-841, KIP-903).
-        """
+        """Returns True if the follower's broker is active, and fetches with its current epoch (KIP-841, KIP-903)."""
         return (
             follower.broker_epoch is not None and self._active_brokers.get(follower.broker_id) == follower.broker_epoch
         )
@@ -348,7 +351,8 @@ class LeaderState:
             or not self._eligible(follower)
         ):
             return False
-        # Under min ISR the high watermark stands still, so being past it says little (KAFKA-19996).
+        # Below min.insync.replicas the high watermark does not advance, so a follower can reach it and still be far
+        # behind (KAFKA-19996).
         return not self.under_min_isr or follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms)
 
     def _maybe_expand(self, follower: FollowerProgress, now_ms: int) -> tuple[SendAlterPartition, ...]:
@@ -362,8 +366,8 @@ class LeaderState:
     def _maybe_expand_idle(self, now_ms: int) -> tuple[SendAlterPartition | AskFollowers, ...]:
         """Tries to add a follower to the ISR that waits at the log end, and so will not fetch before the next append.
 
-        One that was silent since it left is asked first. Its broker may reach the controllers and not this one, or its
-        log have failed: in the ISR it would hold up every write.
+        A follower that has been silent since it left the ISR must first confirm that it still follows. Its broker may
+        reach the controllers but not this leader, or its log may have failed. In the ISR, it would block every write.
         """
         if len(self.isr.committed) > len(self.followers) or self.isr.pending is not None:
             return ()

@@ -1,10 +1,10 @@
 """The follower's end of a replication stream: builds its requests and applies the leader's responses.
 
-Partitions are independent: an error delays only its own. Each response is checked against the replica as it is now, not
-as it was when it sent its position (rule 11); the replica itself does that (`rules/follower.py`).
+Partitions are independent, so an error in one does not delay the others. Each response is checked against the replica's
+current state, which may have changed since the request (rule 11). `rules/follower.py` has those checks.
 
-If the quota for copying is exceeded (KIP-73), the next position of a throttled partition asks for no records, and a
-later one does. The leader ignores that for replicas that are in sync.
+If the replication quota is exceeded (KIP-73), a throttled partition asks for no records until a pause has passed. The
+leader still sends records to replicas that are in sync.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 CREDIT_BYTES: Final = 8 * 1024 * 1024
-"""Record bytes that may be in flight on one stream."""
+"""How many bytes of records may be in flight on one stream."""
 _BACKOFF_MS: Final = 20
 _BACKOFF_FOR_METADATA_MS: Final = 100
 _BACKOFF_MS_MAX: Final = 1_000
@@ -38,7 +38,7 @@ _BACKOFF_MS_MAX: Final = 1_000
 
 @dataclass(slots=True)
 class Received:
-    """What to do after one message: partitions to fetch again, at once or after some milliseconds."""
+    """The partitions to fetch again after a response, at once or after some milliseconds, and the credit to return."""
 
     ask: list[PartitionKey] = field(default_factory=list)
     ask_later: list[tuple[PartitionKey, int]] = field(default_factory=list)
@@ -57,15 +57,15 @@ class FollowerSession:
         self._random = random
         self._quota = quota
         self.partitions: Final[dict[PartitionKey, Partition]] = {}
-        self.throttled: Final[set[PartitionKey]] = set()  # these ask for no records until they are taken out
+        self.throttled: Final[set[PartitionKey]] = set()  # partitions that ask for no records until their pause ends
 
     def request(
         self, broker_epoch: BrokerEpoch, keys: Iterable[PartitionKey], credit_bytes: int = 0
     ) -> ReplicaFetchRequest:
         """Returns a request with the current positions of these partitions.
 
-        It withdraws the ones no longer followed here, and those that wait for space or for their guard: a leader whose
-        ISR is small would take them back into it.
+        It withdraws the partitions that are no longer followed here, and those that wait for disk space or for their
+        guard. Otherwise a leader with a small ISR would take them back into it, although they cannot copy records.
         """
         request = ReplicaFetchRequest(broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes)
         for key in keys:
@@ -74,7 +74,7 @@ class FollowerSession:
             if partition is None or partition.leader_epoch is None or partition.guard.waits_for is not None:
                 position.remove = True
             elif partition.epoch_state.waits_for_space:
-                # Only the leader's log start offset lets it delete records, and so make space.
+                # It still needs the leader's log start offset, which is its only way to delete records and free space.
                 position.remove = position.wants_log_start = True
                 position.current_leader_epoch = partition.leader_epoch
             else:
@@ -113,7 +113,7 @@ class FollowerSession:
             return
         if isinstance(action, BackOff):
             first_ms = _BACKOFF_FOR_METADATA_MS if action.for_metadata else _BACKOFF_MS
-            # That the leader hears of an election or a deletion a moment before this broker is nothing to warn of.
+            # It is normal that the leader learns of an election or a deletion a moment before this broker does.
             level = logging.INFO if action.for_metadata else logging.WARNING
             self._back_off(key, partition, first_ms, action.error.name, received, level)
             return
@@ -155,7 +155,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     last_epoch = log.epoch_cache.latest_epoch
     position.current_leader_epoch = NONE_ID if partition.leader_epoch is None else partition.leader_epoch
     position.fetch_offset = log.log_end_offset
-    # From the log, never from an answer: an empty one must not make us forget our last epoch (KAFKA-15510).
+    # Take the epoch from the log, because an empty response must not make the follower forget it (KAFKA-15510).
     position.last_fetched_epoch = NONE_ID if last_epoch is None else last_epoch
     position.log_start_offset = max(log.log_start_offset, partition.guard.heard_log_start)
     if log.log_start_offset and partition.guard.has_lost_start:
@@ -174,7 +174,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
 def _was_electable(partition: Partition) -> bool:
     """Returns True if the replica has been electable under its current leader, so that its gaps are harmless.
 
-    It held every committed record then; see `Partition._remove_diverged_records`. If it asked about its gaps later, it
-    could be told to start over while that leader takes it into the ISR.
+    At that time it held every committed record; see `Partition._remove_diverged_records`. If it asked the leader to
+    check its gaps later, it could be told to empty its log just as the leader takes it into the ISR.
     """
     return partition.electable or partition.last_electable_epoch == partition.leader_epoch

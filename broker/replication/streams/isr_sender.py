@@ -1,9 +1,9 @@
-"""AlterPartition: sends a leader's ISR proposals to the controllers and takes in their answers (KIP-497).
+"""Sends the leaders' ISR proposals to the controllers as AlterPartition, and applies the responses (KIP-497).
 
-A committed change takes effect only after the metadata before it. A higher min.insync.replicas may have been committed
-just before the ISR shrank. A leader that applied the smaller ISR first could still move the high watermark past a
-replica that the controllers count as holding every committed record, and may elect (KIP-966). So an answer that is
-ahead of this broker's metadata is ignored: the metadata says the same a moment later.
+A leader must not apply a new ISR before the metadata that precedes it. For example, a higher min.insync.replicas may
+have been committed just before the ISR shrank. With the new ISR and the old minimum, the leader could move the high
+watermark past a replica that the controllers may still elect (KIP-966). So a successful response that is ahead of this
+broker's metadata is ignored. The same change arrives with the metadata a moment later.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ logger = logging.getLogger(__name__)
 
 
 class IsrChange(NamedTuple):
-    """What one leader asks for."""
+    """A proposed ISR, and the leader that proposes it."""
 
     leader: LeaderReplica
     proposal: IsrProposal
 
 
 class IsrChanges:
-    """The kind of command that changes an ISR."""
+    """Builds AlterPartition commands for a `CommandSender`, and handles their responses."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class IsrChanges:
         clock: Clock,
         metadata_end_offset: Callable[[], int],
     ) -> None:
-        """Sets up the changes. `metadata_end_offset` tells up to where this broker has applied the metadata log."""
+        """Creates the builder. `metadata_end_offset` returns how far this broker has applied the metadata log."""
         self._broker_id = broker_id
         self._partitions = partitions
         self._clock = clock
@@ -61,7 +61,7 @@ class IsrChanges:
         return partition is not None and partition.leader is leader
 
     def build(self, changes: Sequence[IsrChange], broker_epoch: BrokerEpoch) -> tuple[Command, list[object]]:
-        """Leaves out proposals that were settled, or whose leadership ended, while they waited."""
+        """Returns the command and the changes in it. Proposals that became obsolete while they waited are left out."""
         alter = AlterPartitionCommand(broker_id=self._broker_id, broker_epoch=broker_epoch)
         asked: list[object] = []
         for change in changes:

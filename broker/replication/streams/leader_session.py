@@ -1,20 +1,20 @@
-"""The leader's end of one follower's stream: the positions that wait for a response, and the next response.
+"""The leader's end of one follower's stream: keeps the follower's positions, and builds the responses.
 
-A position waits ("is armed") until there is something to send: records, an error, a diverging epoch, a round of
-`confirmations.py`, or a high watermark or log start that the follower does not know; the last two wait a little, to be
-sent together with records. Then it is answered once. A position that is ahead of this broker's metadata (newer leader
-epoch, unknown partition, replica not yet assigned) waits for the metadata: refusing it would only make the follower ask
-again.
+The follower sends a *position* for each partition, and each position gets one response. It waits (is *armed*) until
+there is something to send: records, an error, a diverging epoch, a request for a confirmation (`confirmations.py`), or
+a new high watermark or log start offset. The last two are delayed a little, so that they can travel with records. If a
+position is ahead of this broker's metadata (a newer leader epoch, an unknown partition or an unassigned replica), it
+waits for the metadata, because an error would only make the follower ask again.
 
-After a small message, the next one waits for the follower's answer, as each of Kafka's followers has one request under
-way. What becomes ready in that time goes out together: with many small appends, messages cost more than records.
-Under a heavy load of small batches, it may wait for more of them too (`gathering.py`).
+With many small appends, messages cost more than the records in them. So after a small response, the next one waits for
+the follower's next request, and carries everything that became ready in that time. Under a heavy load of small batches,
+it may also wait for more batches (`gathering.py`).
 
-Bounded: positions hold no records, there are few for partitions that this broker does not know, and records leave the
-log only when the stream takes the next message.
+Memory is bounded: positions hold no records, the number of positions for unknown partitions is limited, and records are
+read from the log only when the stream can take the next message.
 
-While the quota for copying is exceeded (KIP-73), replicas of throttled partitions that are not in sync get no records.
-Their positions rest, and are answered only for other reasons.
+While the replication quota is exceeded (KIP-73), throttled replicas that are not in sync get no records. Their
+positions *rest*: they get a response only if there is something other than records to send.
 """
 
 from __future__ import annotations
@@ -44,29 +44,37 @@ if TYPE_CHECKING:
     from ..partition import Partition
 
 RESPONSE_BYTES_MAX: Final = 1024 * 1024
-"""Records of one message, over all partitions; the first batch is sent even if it is larger."""
+"""The most bytes of records in one response, over all partitions. The first batch is sent even if it is larger."""
 RESPONSE_PARTITIONS_MAX: Final = 100
-"""Partitions of one message. Its reader may open a file for each of them, and serves no one else in that time: with
-thousands of them it would even miss heartbeats."""
+"""The most partitions in one response.
+
+The follower may open a file for each of them, and does nothing else in that time. With thousands of partitions, it
+would even miss heartbeats.
+"""
 PARTITION_BYTES_MAX: Final = 1024 * 1024
 HIGH_WATERMARK_DELAY_MS: Final = 500
-"""How long a high watermark waits for records to go with. A message for it alone costs as much as one with records. In
-Kafka, followers learn of it as late."""
+"""How long a new high watermark waits for records to travel with.
+
+A message with only a high watermark costs as much as one with records.
+"""
 SMALL_BYTES: Final = 256 * 1024
-"""The follower must answer a message with no more records than this before it gets the next one. A message and its
-answer cost about as much as this many bytes of records do."""
+"""After a response with at most this many bytes of records, the next one waits for the follower's next request.
+
+One round trip costs about as much as copying this many bytes.
+"""
 RESPONSE_MS_MAX: Final = 50
-"""But no longer than this: the follower may have a problem with one partition, and others must not wait for it."""
+"""The longest wait for that request. A problem with one of the follower's partitions must not block the others."""
 AHEAD_POSITIONS_MAX: Final = 10_000
-"""How many more positions than this broker has partitions may wait for its metadata."""
+"""How many positions may wait for this broker's metadata, beyond the number of its partitions."""
 REST_MS_MAX: Final = 1_000
-"""Throttled positions are looked at again after this time at the latest, because the quota may have changed."""
+"""The longest time until throttled positions are checked again, because the quota may have changed."""
 PROMPT_DELAY_MS: Final = 50
-"""The same for log start offsets, and for high watermarks if consumers read from followers."""
+"""Replaces `HIGH_WATERMARK_DELAY_MS` for log start offsets, and for high watermarks if consumers read from followers.
+"""
 
 
 class Position(Value):
-    """Where the follower stands in one partition, and what it knows."""
+    """A follower's request for one partition: where its log ends, and what it already knows."""
 
     def __init__(
         self,
@@ -109,7 +117,11 @@ class _State(Enum):
 
 
 class LeaderSession:
-    """Calls `wake` when there is something to send, and `wake_later` with the milliseconds until there may be."""
+    """The leader's state for one follower's stream.
+
+    It calls `wake` when there is something to send, and `wake_later` with a delay in milliseconds when it needs a call
+    of `time_passed`.
+    """
 
     def __init__(
         self,
@@ -132,36 +144,36 @@ class LeaderSession:
         self._wake_later = wake_later
         self._high_watermark_delay_ms = high_watermark_delay_ms
         self._positions: dict[PartitionKey, Position] = {}
-        self._ready: dict[PartitionKey, None] = {}  # in the order in which they became so
+        self._ready: dict[PartitionKey, None] = {}  # positions with something to send, oldest first
         self._lazy: dict[PartitionKey, None] = {}
         self._lazy_due_ms = 0
         self._ahead: dict[PartitionKey, None] = {}
-        self._offered: dict[PartitionKey, tuple[int, int]] = {}  # leader epoch and round that were last sent
+        self._offered: dict[PartitionKey, tuple[int, int]] = {}  # the leader epoch and confirmation round last sent
         self._quota = quota or ReplicationQuota(clock)
-        self._resting: dict[PartitionKey, None] = {}  # throttled, in the order in which they became so
+        self._resting: dict[PartitionKey, None] = {}  # throttled positions, oldest first
         self._rest_due_ms = 0
         self._credit_bytes = 0
-        self._unanswered: set[PartitionKey] = set()  # of the last message, if that was small
+        self._unanswered: set[PartitionKey] = set()  # partitions of the last small response that await a request
         self._response_due_ms = 0
         self._gathering = Gathering()
 
     @property
     def armed_count(self) -> int:
-        """Partitions that have not been answered."""
+        """The number of positions that wait for a response."""
         return len(self._positions)
 
     # --- what comes in ---------------------------------------------------------------------------------------
 
     def accepts(self, request: ReplicaFetchRequest) -> bool:
-        """Returns False if the follower names far more partitions than there are.
+        """Returns False if the follower names far more partitions than this broker has.
 
-        They would be kept, and looked at with all new metadata.
+        Such positions would take up memory, and be checked again at every change of the metadata.
         """
         ahead = len(self._ahead) + len(request.positions)
         return ahead <= len(self._partitions) + AHEAD_POSITIONS_MAX
 
     def receive(self, request: ReplicaFetchRequest) -> None:
-        """Takes the positions and the credit that the follower has sent."""
+        """Stores the follower's new positions, and its credit: the additional bytes of records that it can take."""
         self._credit_bytes += request.credit_bytes
         now_ms = self._clock.monotonic_ms()
         was_unanswered = bool(self._unanswered)
@@ -202,7 +214,7 @@ class LeaderSession:
         self._look_at(key, position, now_ms)
 
     def _look_at(self, key: PartitionKey, position: Position, now_ms: int) -> None:
-        """Notes how far the follower is, and whether there is something to send to it."""
+        """Reports the follower's progress to the partition, and checks whether there is something to send."""
         partition = self._partitions.get(key)
         leader = None if partition is None else self._leader_for(partition, position)
         if partition is None or leader is None:
@@ -219,7 +231,7 @@ class LeaderSession:
         if position.is_recopying or _error_or_divergence(partition, position, self.broker_id) is not None:
             partition.compaction.follower_reported(self.broker_id, 0, is_recopying=position.is_recopying)
             self._ready[key] = None
-            if position.is_recopying:  # as if it had lost its log, so that its last position does not count
+            if position.is_recopying:  # treat its log as empty, so that its last position no longer counts
                 leader.follower_fetched(self.broker_id, self.broker_epoch, Offset(0), now_ms)
             return
         partition.compaction.follower_reported(self.broker_id, min(position.clean_below, position.fetch_offset))
@@ -227,7 +239,7 @@ class LeaderSession:
         leader.confirmed(self.broker_id, position.confirmed_round)
         leader.follower_fetched(self.broker_id, self.broker_epoch, position.fetch_offset, now_ms)
         if self._positions.get(key) is not position or key in self._ready:
-            return  # carrying that out has told this very stream something
+            return  # `follower_fetched` has already queued a response for this partition
         if partition.log.log_end_offset > position.fetch_offset or self._owes_a_response(key, leader):
             self._ready[key] = None
             return
@@ -239,16 +251,16 @@ class LeaderSession:
             self.high_watermark_ready(key)
 
     def _owes_a_response(self, key: PartitionKey, leader: LeaderReplica) -> bool:
-        """Returns True if the follower was not sent the latest confirmation round yet.
+        """Returns True if the latest confirmation round must still be sent to the follower.
 
-        Once is enough until the next tick.
+        Each round is sent only once.
         """
         wanted = leader.wanted_from(self.broker_id)
         return wanted > 0 and (leader.leader_epoch, wanted) > self._offered.get(key, (-1, 0))
 
     @staticmethod
     def _leader_for(partition: Partition, position: Position) -> LeaderReplica | None:
-        """Returns the leadership of the position's epoch, if this broker has it now (rule 11)."""
+        """Returns the leader replica if this broker leads in the position's epoch, otherwise None (rule 11)."""
         if partition.failure is not None or partition.leader_epoch != position.leader_epoch:
             return None
         return partition.leader
@@ -328,7 +340,7 @@ class LeaderSession:
             self._wake()
 
     def release_lazy(self) -> None:
-        """Sends high watermarks without records, now that their delay is over."""
+        """Marks the delayed high watermarks and log start offsets as ready to be sent without records."""
         for key in self._lazy:
             self._ready[key] = None
             self._disarm(key)
@@ -337,7 +349,7 @@ class LeaderSession:
             self._wake()
 
     def next_response(self) -> bytes | None:
-        """Returns the next encoded `ReplicaFetchResponse`; None if there is none, it lacks credit, or must wait."""
+        """Returns the next encoded `ReplicaFetchResponse`, or None if nothing can be sent now."""
         if not self._ready or self._credit_bytes <= 0:
             return None
         now_ms = self._clock.monotonic_ms()
@@ -388,7 +400,8 @@ class LeaderSession:
             [replica.leader for replica in with_records if replica.leader is not None], sent_bytes, now_ms
         )
         if sent_bytes <= SMALL_BYTES and not self._ready:
-            # Logs that are flushed first are answered late, and each at its own time.
+            # Do not wait for partitions that the follower must flush first: their next requests come late, and one by
+            # one.
             self._unanswered = {replica.key for replica in with_records if not replica.log.owes_flush}
             self._response_due_ms = now_ms + RESPONSE_MS_MAX
         return response.to_bytes()
@@ -398,7 +411,7 @@ class LeaderSession:
     def _allowed_bytes(self, partition: Partition, position: Position, max_bytes: int) -> int:
         """Returns how much of `max_bytes` this replica may get now.
 
-        One that is in sync, or is about to be, gets everything.
+        A replica that is in the ISR, or proposed for it, is never throttled.
         """
         leader = partition.leader
         if leader is None or not (position.throttled or partition.throttled_as_leader):
@@ -410,7 +423,7 @@ class LeaderSession:
         return min(max_bytes, self._quota.bytes_per_second)
 
     def _rests(self, partition: Partition, position: Position) -> bool:
-        """Lets a throttled position rest, unless there is something else to tell it than records."""
+        """Lets a throttled position rest and returns True, unless something other than records must be sent."""
         key = partition.key
         leader = self._leader_for(partition, position)
         if (
@@ -449,11 +462,11 @@ class LeaderSession:
     # --- the response ----------------------------------------------------------------------------------------
 
     def _must_wait(self, now_ms: int) -> bool:
-        """Returns True if the next message must wait for the follower's answer to the last one, or for more batches."""
+        """Returns True if the next response must wait for the follower's next request, or for more batches."""
         if self._unanswered:
             left_ms = self._response_due_ms - now_ms
         elif left_ms := self._gathering.left_ms(self._ready, now_ms):
-            for key in self._ready:  # to hear of the next batches
+            for key in self._ready:  # arm them again, so that new batches wake this session
                 partition = self._partitions.get(key)
                 if partition is not None and partition.leader is not None:
                     partition.leader.armed[self] = None
@@ -477,8 +490,8 @@ class LeaderSession:
             data.error_code = obstacle
             return b""
         if obstacle is not None and _is_damaged_at(partition, obstacle.end_offset):
-            # Where an epoch ends may be a guess there, and the follower may have the only intact copy (rule 39). It
-            # could not copy anything before the repair anyway.
+            # In a damaged range, the end of an epoch may be a guess, and the follower may have the only intact copy
+            # (rule 39). So it must not truncate. It could not copy anything before the repair anyway.
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return b""
         if obstacle is not None:
@@ -498,7 +511,7 @@ class LeaderSession:
         if position.fetch_offset >= log.log_end_offset or not max_bytes:
             return b""
         data.offset_gaps = log.state.has_gaps
-        if data.offset_gaps:  # records past the log end were cut off by an unclean election
+        if data.offset_gaps:  # `cleaned_by` is capped, because an unclean election may have truncated the log
             data.cleaned_by = min(max(log.compaction.cleaned_to, log.state.cleaned_by), log.log_end_offset)
             data.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(data.cleaned_by - 1) or 0
         try:
@@ -534,9 +547,9 @@ def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
 
 
 def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
-    """Tells a follower that must start over to do so where the bucket ends (KIP-1023).
+    """Tells a follower with an empty or outdated log to start where the records in the bucket end (KIP-1023).
 
-    It gets the producers' state from this leader, so that this works while the bucket is down.
+    The follower gets the producers' state from this leader, so that this also works while the bucket is down.
     """
     leader = partition.leader
     log = partition.log
@@ -566,9 +579,7 @@ def _is_damaged_at(partition: Partition, offset: int) -> bool:
 def _error_or_divergence(
     partition: Partition, position: Position, broker_id: BrokerId
 ) -> ErrorCode | EpochEndOffset | None:
-    """Returns what keeps this position from being served: out of range, or a history that is not the leader's
-    (KIP-320).
-    """
+    """Returns OFFSET_OUT_OF_RANGE, or the point where the logs diverge (KIP-320), or None if the position is valid."""
     log = partition.log
     if position.fetch_offset < log.log_start_offset:
         return ErrorCode.OFFSET_OUT_OF_RANGE
@@ -582,8 +593,9 @@ def _error_or_divergence(
         if has_more_below and _may_have_parted(partition, position, broker_id):
             return EpochEndOffset(epoch=epoch, end_offset=end_offset)
         if position.cleaned_by > position.fetch_offset:
-            # It lacks records for the sake of others that it would have copied next: an unclean election may have taken
-            # these from this log. It must not be counted as in sync up to here: so it is told where the log went apart.
+            # The follower has copied a compacted range, but not yet the newer records that replaced the removed ones.
+            # An unclean election may have dropped those from this log. Then the follower lacks records and must not
+            # count as in sync, so it is told where the logs diverge.
             epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(position.cleaned_by_epoch))
             if epoch is not None and (epoch < position.cleaned_by_epoch or end_offset < position.cleaned_by):
                 return EpochEndOffset(epoch=epoch, end_offset=end_offset)
@@ -591,10 +603,10 @@ def _error_or_divergence(
 
 
 def _may_have_parted(partition: Partition, position: Position, broker_id: BrokerId) -> bool:
-    """Returns True if the logs may have diverged in the part that is deleted here, and nobody has looked in this leader
-    epoch.
+    """Returns True if the logs may have diverged in records that this leader has already deleted.
 
-    The follower's last epoch is then older than all that are known. What it has may never have been committed.
+    That is possible if the follower's last epoch is older than all that the leader knows, and its position has not been
+    accepted in this leader epoch yet. Its records may then never have been committed.
     """
     earliest = partition.log.epoch_cache.earliest_epoch
     leader = partition.leader
