@@ -10,8 +10,8 @@
     any                          NOT_RUNNING                  `stop`
 
 A broker that was only fenced, because it was slow or cut off, keeps its epoch and its state: its heartbeats get it
-unfenced. If the controllers no longer know its epoch, Kafka's broker keeps sending heartbeats that are refused. This
-one registers the same incarnation again, and the new epoch fences all requests made under the old one (rule 11).
+unfenced. If the controllers no longer know its epoch, it registers the same incarnation again, and the new epoch fences
+all requests made under the old one (rule 11).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Keeps a broker from being fenced while its event loop is blocked for a few seconds.
 
 Any call to a busy disk can take that long, and heartbeats are sent by the same loop. Fencing the broker would move its
-leaderships, and producers without idempotence would write duplicates. Kafka's broker has a thread for its heartbeats,
-and so is never fenced for a slow disk. Here a thread reports only when the heartbeats are late, and only for
-`broker.stall.grace.ms`: a broker whose disk hangs for good is still replaced.
+leaderships, and producers without idempotence would write duplicates. So a thread reports that the broker is alive
+while the heartbeats are late. It does that only for `broker.stall.grace.ms`, so that a broker whose disk hangs forever
+is still replaced.
 
 A process that is suspended, cut off or dead sends no reports either, and is fenced as soon as without them.
 """

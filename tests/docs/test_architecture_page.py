@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 from pathlib import Path
 
@@ -28,18 +29,42 @@ def test_the_files_are_there(page: Path) -> None:
     assert {path for path in paths if not (ROOT / path).exists()} == set()
 
 
-def test_the_functions_are_there() -> None:
-    text = PAGES[0].read_text()
+def _named_functions(text: str) -> list[tuple[str, str]]:
+    """Returns each function that the text names, with the path of its file."""
+    text = " ".join(text.split())
     full = {Path(path).name: path for path in _PATH.findall(text)}  # later mentions leave out the folder
-    named = [
-        (full.get(file, file), name.split(".")[-1])
+    return [
+        (full.get(file, file), name)
         for file, names in _FUNCTIONS.findall(text)
         for name in re.findall(r"`([\w.]+)`", names)
         if not name.endswith(".py")
     ]
+
+
+def _defines(file: str, name: str) -> bool:
+    """Returns True if the file has this function. A name like `Class.method` must be in that class."""
+    class_name, _, function = name.rpartition(".")
+    scopes: list[ast.AST] = [ast.parse((ROOT / file).read_text())]
+    if class_name:
+        scopes = [node for node in ast.walk(scopes[0]) if isinstance(node, ast.ClassDef) and node.name == class_name]
+    return any(
+        isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)) and node.name == function
+        for scope in scopes
+        for node in ast.walk(scope)
+    )
+
+
+def test_the_functions_are_there() -> None:
+    named = _named_functions(PAGES[0].read_text())
     assert len(named) > 20
-    missing = {(file, name) for file, name in named if f"def {name}(" not in (ROOT / file).read_text()}
-    assert missing == set()
+    assert [(file, name) for file, name in named if not _defines(file, name)] == []
+
+
+def test_each_step_of_the_failover_names_a_function_that_is_checked() -> None:
+    section = PAGES[0].read_text().split("### A leader fails\n")[1].split("\n#")[0]
+    steps = re.findall(r"^\d+\. .*(?:\n   .*)*", section, re.MULTILINE)
+    assert steps
+    assert [step for step in steps if not _named_functions(step)] == []
 
 
 def test_the_source_map_has_a_row_for_each_folder_and_names_files_in_it() -> None:

@@ -1,9 +1,8 @@
 """Notes the broker epoch, and the boot id of the machine, under which a data folder is written.
 
-Kafka cannot tell a killed process from a machine that lost power: neither leaves a clean-shutdown marker, so it
-distrusts the logs in both cases (KIP-966). But kill -9 takes nothing from a log, because the kernel has everything that
-was written. The system's boot id tells the two apart: if it is the same as when the broker registered, the machine was
-not off, and the log is intact.
+Neither a killed process nor a machine that lost power leaves a clean-shutdown marker (KIP-966). But kill -9 takes
+nothing from a log, because the kernel has everything that was written. The system's boot id tells the two apart: if it
+is the same as when the broker registered, the machine was not off, and the log is intact.
 
 A copy of the folder that was made while the broker ran has the marker too, but not the later records. So the marker
 names the lock file by its inode and the time of its last change, which a copy does not keep (rule 40).
