@@ -1,8 +1,8 @@
-"""Applies retention to a log. `retention.py` decides which segments are due.
+"""Applies retention to a log. `retention.py` decides which segments have expired.
 
-It takes two steps, with a checkpoint between them: `pass_expired_segments` moves the log start, and
-`delete_expired_segments` removes the files. A power cut may bring back some of the deleted segments and not the ones
-after them. Recovery would take that gap for damage, unless it knows that the gap is below the log start.
+There are two steps, with a checkpoint between them: `pass_expired_segments` moves the log start, and
+`delete_expired_segments` removes the files. After a power cut, a deleted segment may reappear while later ones stay
+deleted. Recovery would treat the gap as damage, unless the checkpoint shows that it is below the log start.
 
 Nothing is deleted before the topic's settings are known.
 """
@@ -22,8 +22,9 @@ logger = logging.getLogger(__name__)
 
 
 def pass_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
-    """Moves the log start past the segments that are due, and returns True if there are any. Without `now_ms`, none is
-    too old.
+    """Moves the log start past the expired segments, and returns True if there are any.
+
+    If `now_ms` is None, no segment expires because of its age.
     """
     count = _count_deletable(log, now_ms, high_watermark)
     if count:
@@ -32,8 +33,9 @@ def pass_expired_segments(log: PartitionLog, now_ms: int | None, high_watermark:
 
 
 def delete_expired_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) -> int:
-    """Deletes the segments that are due, and returns their number. Their files are only renamed; see
-    `PartitionLog.take_deleted_files`.
+    """Deletes the expired segments, and returns how many there were.
+
+    Their files are only renamed here; see `PartitionLog.take_deleted_files`.
 
     :raises KafkaStorageError: the disk failed.
     """
@@ -59,10 +61,13 @@ def delete_expired_segments(log: PartitionLog, now_ms: int, high_watermark: Offs
 
 
 def _keep_producers(log: PartitionLog, count: int) -> int:
-    """Syncs the last intact snapshot at the end of one of the first `count` segments, and returns how many it covers.
+    """Makes the producers' state durable before the first `count` segments of a tiered log are deleted.
 
-    Clients still see the records of a tiered log's deleted segments, so their retries must be recognized (rule 17). A
-    segment whose snapshot a power cut has torn therefore stays until the next one is due.
+    It syncs the latest intact producer snapshot at the end of one of these segments, and returns how many segments that
+    snapshot covers. Only those may be deleted.
+
+    Clients can still read the deleted records from the bucket, so retries of them must still be recognized (rule 17).
+    If a power cut has damaged a segment's snapshot, the segment stays until the next one expires.
     """
     snapshots = log.internals.snapshots
     ends = log.segments.ends(log.log_end_offset)
@@ -74,12 +79,13 @@ def _keep_producers(log: PartitionLog, count: int) -> int:
 
 
 def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> int:
-    """Returns how many segments, from the front, are due. That may be all of them."""
+    """Returns how many of the oldest segments have expired. That may be all of them."""
     if not log.config.is_known:
         return 0
     segments = log.segments
     ends = log.segments.ends(log.log_end_offset)
-    # An inbox or a ladder has no retention that would ever delete an active segment whose records have all moved on.
+    # Followers, inboxes and ladders delete only segments below the log start. That includes the active segment, because
+    # an inbox or a ladder has no retention that would delete it later.
     if not log.applies_retention or log.config.writes_log_start:
         count = bisect_right(ends, min(log.log_start_offset, high_watermark))
         return count - (count == len(segments) and not segments.active.size)
@@ -93,7 +99,8 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
         ages,
         now_ms=now_ms,
         log_start_offset=log.log_start_offset,
-        # The age of damaged records is unknown, and other replicas would follow this log start.
+        # Stop before damaged records. Their age is unknown, and the other replicas would adopt this log start and
+        # delete their intact copies.
         high_watermark=Offset(min(high_watermark, log.damage.repairable_from())),
         retention_ms=log.config.retention_ms,
         retention_bytes=log.config.retention_bytes,

@@ -1,15 +1,16 @@
-"""One partition's log: append, read, truncate. All calls come from one thread. Reads and writes go to the page cache
-and do not wait for the disk.
+"""One partition's log, with appends, reads and truncation.
 
-A log is a sequence of segments. It knows nothing about leaders, followers or the high watermark: `replication/` decides
-who may append what. This class moves the log's two ends, and keeps in step with them what depends on the batches: the
-epoch cache (rule 14), the producers' last sequence numbers (rule 17), and the open and aborted transactions.
+All calls come from one thread. Reads and writes go to the page cache, and do not wait for the disk.
+
+A log is a sequence of segments. It knows nothing about leaders, followers or the high watermark; `replication/` decides
+who may append what. This class moves the log's start and end, and updates everything that is derived from the batches:
+the epoch cache (rule 14), the producers' last sequence numbers (rule 17), and the open and aborted transactions.
 
     log_start_offset <= recovery_point <= log_end_offset, except that a truncation or a new log start may pass the
     recovery point
 
-The rest has modules of its own. A log has a `state` (`log_state.py`), a `flusher`, its `compaction` progress and its
-known `damage`. `log_retention.py`, `compaction/`, `log_repair.py` and `scrub.py` work on a log from outside.
+Other concerns have their own modules. A log has a `state` (`log_state.py`), a `flusher`, its `compaction` progress and
+its known `damage`. `log_retention.py`, `compaction/`, `log_repair.py` and `scrub.py` work on a log from outside.
 """
 
 from __future__ import annotations
@@ -87,9 +88,9 @@ class PartitionLog:
         self.config = config
         self.log_start_offset = parts.log_start_offset
         self.log_end_offset = parts.log_end_offset
-        self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
+        self.truncations = 0  # a counter by which other threads notice that the log was truncated while they worked
 
-        self.segments = segments  # for reading only
+        self.segments = segments  # other modules must not change it
         self.state = state
         self.epoch_cache = parts.epoch_cache
         self.producer_states = parts.producer_states
@@ -116,21 +117,21 @@ class PartitionLog:
         parts.snapshots.on_damage = self.damage.missed_by_replay
         parts.aborted.check_rebuilt = partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
 
-        # What the start has found. The records from the log end up to `missing_up_to` were committed, and only other
-        # replicas can have them (rule 40). It is 0 if none are missing.
+        # What recovery found when the log was opened. The records from the log end up to `missing_up_to` were
+        # committed, but only other replicas can still have them (rule 40). `missing_up_to` is 0 if none are missing.
         self.shortening = parts.shortening
         self.missing_up_to = Offset(0)
-        self.missing_epoch: EpochEntry | None = None  # the latest leader epoch that the log had then
+        self.missing_epoch: EpochEntry | None = None  # the log's latest leader epoch before it lost those records
 
         # Replication sets these.
-        self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
+        self.first_leader_epoch = LeaderEpoch(0)  # the partition's first epoch, even if its records are gone
         self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
         self.uploaded_below = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
         self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
 
         # The log directory sets these.
         self.disk = DiskGauge()
-        self.is_moving = False  # to another log directory; compaction leaves it alone
+        self.is_moving = False  # True during a move to another log directory, when compaction skips the log
         self.checkpoint_now: Callable[[PartitionLog], None] | None = None  # writes the checkpoints; blocks
         # Lowers the recovery point and the log start on disk to those of this log, if they are past them. Blocks.
         self.lower_checkpoints: Callable[[PartitionLog], None] | None = None
@@ -138,7 +139,7 @@ class PartitionLog:
         self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
 
         self._flush_at = self._next_flush_offset()
-        # Steps that failed with the disk and must be repeated, though the log in memory looks as if they were done.
+        # These steps failed on disk and must be repeated, although the log in memory looks as if they were done.
         self._owes_log_start = False  # write the log start to a checkpoint
         self._owes_removal = False  # sync the folder after all segments were removed
 
@@ -147,32 +148,35 @@ class PartitionLog:
 
     @property
     def directory(self) -> str:
-        """Where its files are."""
+        """The directory that holds the log's files."""
         return self.storage.directory
 
     @property
     def failure(self) -> str | None:
-        """Why nothing can be appended until the log is opened again; None if it has not failed."""
+        """The reason why appends fail until the log is reopened, or None if the log has not failed."""
         return self.storage.failure
 
     @property
     def closed(self) -> bool:
-        """True if its files are closed for good."""
+        """True if the log's files are closed permanently."""
         return self.storage.closed
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segments."""
+        """The total size of all segments."""
         return self.segments.size_bytes
 
     @property
     def recovery_point(self) -> Offset:
-        """Everything below it is known to be on disk. Recovery after an unclean stop begins here."""
+        """The offset below which everything is known to be on disk. Recovery after an unclean stop begins here."""
         return min(self.flusher.recovery_point, self.log_end_offset)
 
     @property
     def clean_below(self) -> int:
-        """The log has no record that a tombstone below this offset deletes, or a marker below it aborts (rule 41)."""
+        """The offset below which all tombstones and abort markers have taken effect (rule 41).
+
+        The log no longer has any record that one of them deletes or aborts.
+        """
         state = self.state
         copied = 0 if state.has_stale_segments else min(state.copied_clean_below, state.cleaned_by)
         return max(self.compaction.cleaned_to, copied, self.log_start_offset)
@@ -197,11 +201,11 @@ class PartitionLog:
         header: RecordBatchHeader | None = None,
         is_own_state: bool = False,
     ) -> AppendedBatch:
-        """Appends one batch that `check_produced_batch` has accepted. Callers that have its header may pass it. `batch`
-        is modified in place.
+        """Appends one batch that `check_produced_batch` has accepted. `batch` is modified in place.
 
-        `is_own_state`: a coordinator writes it for a producer, so its sequence number means nothing.
-
+        :param header: the batch's header, if the caller has already parsed it
+        :param is_own_state: True if a coordinator writes the batch for a producer, so that its sequence number is
+            meaningless
         :raises OutOfOrderSequenceNumberError, InvalidProducerEpochError, InvalidRecordError, InvalidTxnStateError: see
             `ProducerStates.check`.
         :raises RecordListTooLargeError: the batch is larger than a segment.
@@ -261,9 +265,10 @@ class PartitionLog:
     def append_marker(
         self, marker: TransactionMarker, transaction_version: int, *, leader_epoch: LeaderEpoch, now_ms: int
     ) -> AppendedBatch:
-        """Appends the marker that ends a transaction, in this version of the protocol. A repeated marker is a duplicate
-        and changes nothing. It gets the offset of the last record, so a caller that waits for that offset also waits
-        for the first attempt.
+        """Appends the marker that ends a transaction.
+
+        A repeated marker is a duplicate, and changes nothing. It gets the offset of the log's last record, so a caller
+        that waits for that offset also waits for the original marker.
 
         :raises InvalidProducerEpochError, TransactionCoordinatorFencedError: see `ProducerStates.check_marker`.
         :raises KafkaStorageError: the disk failed; nothing was appended.
@@ -293,18 +298,17 @@ class PartitionLog:
     ) -> None:
         """Appends batches as the leader wrote them. All are checked before the first byte is written.
 
-        `gaps`: the leader's log was compacted, so offsets may be missing. The records that replaced the missing ones
-        lie below `cleaned_by`, and the last of them has the epoch `cleaned_by_epoch` (None: that of the last batch
-        here).
+        `gaps` is True if the leader's log was compacted, so that offsets may be missing. The records that replaced the
+        missing ones lie below `cleaned_by`. The last of them has the epoch `cleaned_by_epoch`; None stands for the
+        epoch of the last batch in `records`.
 
-        An epoch counts as beginning where the batch before its first one ends. After a gap it may really have begun
-        later. But a replica that asks where the previous epoch ends must not be told to keep its own records in the
-        gap.
+        A new epoch is recorded as beginning at the end of the previous batch, although after a gap it may really have
+        begun later. Otherwise a replica that asks where the previous epoch ends could be told to keep its own records
+        in the gap.
 
         :raises CorruptRecordError: a batch fails its checks, or does not begin where the log ends; nothing was
             appended.
-        :raises KafkaStorageError: the disk failed; a part of the batches may have been appended, each of them
-            completely.
+        :raises KafkaStorageError: the disk failed. Some of the batches may have been appended, but none in part.
         """
         if self.storage.failure is not None:
             raise self.storage.failed()
@@ -347,8 +351,8 @@ class PartitionLog:
                     if new_epoch:
                         self._epochs.assign(LeaderEpoch(header.partition_leader_epoch), self.log_end_offset)
                     if segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, self.config):
-                        # A segment begins where the previous one ends, unless its relative offsets do not reach far
-                        # enough.
+                        # A segment normally begins where the previous one ends. After a very large gap it begins at the
+                        # batch instead, because its relative offsets would overflow.
                         far = header.last_offset - self.log_end_offset > RELATIVE_OFFSET_MAX
                         self.begin_segment(header.base_offset if far else self.log_end_offset, now_ms)
                 run.append(header)
@@ -357,7 +361,8 @@ class PartitionLog:
         except (OSError, CorruptFileError) as error:
             self._append_failed(error)
         finally:
-            # The log start may lie within that batch, but not past the log end, if the append failed.
+            # Restore the log start, which may lie inside the first batch. If the append failed, it must not pass the
+            # log end.
             self.log_start_offset = min(log_start_offset, self.log_end_offset)
             if headers[0].base_offset < log_start_offset:
                 self._epochs.truncate_from_start(self.log_start_offset)
@@ -396,7 +401,7 @@ class PartitionLog:
         if isinstance(error, CorruptFileError):
             self.storage.fail(f"an index was damaged after it had been checked: {error}")  # recovery rebuilds it
         try:
-            if segment.is_open:  # otherwise nothing was written, and there may be no descriptor to open it
+            if segment.is_open:  # if it is closed, nothing was written, and there may be no file descriptor to open it
                 self.flusher.truncated_to(self.log_end_offset)
                 segment.cut_back()
         except OSError as second:
@@ -416,13 +421,14 @@ class PartitionLog:
                 raise self.storage.error("cannot begin a new segment", error) from error
 
     def begin_segment(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
-        """Begins a new segment. `to_delete`: the old one is deleted next.
+        """Begins a new segment. Set `to_delete` if the old one is about to be deleted.
 
         :raises OSError: the disk failed; the old segment stays active.
         """
         self.lost_files.restore_folder()
         if len(self.segments) == 1 and self.flusher.recovery_point <= self.segments.base_offset and not to_delete:
-            # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
+            # After a power cut, recovery notices a missing segment by the gap that it leaves. A missing first segment
+            # leaves no gap, so its directory entry must be on disk before a second segment exists.
             storage = self.storage
             storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
         old = self.segments.active
@@ -484,8 +490,7 @@ class PartitionLog:
         min_one_batch: bool = True,
         large_bytes_max: int | None = None,
     ) -> Buffer:
-        """Returns complete batches, beginning with the one that holds `offset`: about `max_bytes`, all below
-        `end_offset`.
+        """Returns about `max_bytes` of complete batches, from the one that holds `offset` up to `end_offset`.
 
         Every batch is checked, so a flipped bit on disk is never served. The first batch is returned even if it is
         larger than `max_bytes`, unless `min_one_batch` is false. Returns b"" if `offset` is at or past `end_offset`.
@@ -544,8 +549,9 @@ class PartitionLog:
     # -- truncate, and move the log start
 
     def truncate_to(self, offset: Offset) -> None:
-        """Removes everything from `offset` on, including the whole batch that holds it. The epoch cache is truncated in
-        any case (rule 14).
+        """Removes everything from `offset` on, including the whole batch that holds it.
+
+        The epoch cache is truncated even if no batch is removed (rule 14).
 
         :raises KafkaStorageError: the disk failed. If the files were being changed, the log must be opened again.
         """
@@ -568,13 +574,14 @@ class PartitionLog:
         segment, position, base_offset = self._reader.locate_cut(offset)
         end_offset = Offset(base_offset)
         if self.state.has_gaps and self.damage.at(base_offset - 1) is None:
-            # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
+            # End the log after the last remaining batch, as a restart would, but do not let a gap pull the end below
+            # the log start.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
         synced_to = self.flusher.recovery_point
         log_start_offset = self.log_start_offset
         take_back = self.flusher.truncated_to(end_offset)
         if end_offset < max(synced_to, log_start_offset):
-            # This must happen before the files change. A power cut may leave half of the change, and recovery does not
+            # Lower the checkpoints before the files change. A power cut may interrupt the change, and recovery does not
             # examine anything below the recovery point.
             self.log_start_offset = min(log_start_offset, end_offset)
             try:
@@ -582,12 +589,13 @@ class PartitionLog:
                     self.state.store_log_start(self.log_start_offset)
                 self._lower_checkpoints()
             except OSError as error:
-                take_back()  # nothing was truncated yet; the next attempt has to lower them again
+                take_back()  # nothing was truncated yet, and the next attempt must lower the checkpoints again
                 raise self.storage.error("cannot lower the checkpoints", error) from error
             finally:
                 self.log_start_offset = log_start_offset
         if not position or segment is not self.segments.active or self.state.has_gaps:
-            # Otherwise an old summary could differ only in its size, which contradicts nothing.
+            # Invalidate the old summaries. That is unnecessary if the active segment only gets shorter, because its
+            # summary then differs only in size, which recovery does not treat as a contradiction.
             self._summaries.next_generation(self.segments.from_offset(segment.base_offset))
         self.segments.discard_after(segment, self._inactive_segments.deleted_files)
         segment.cut_at(position, base_offset)
@@ -602,7 +610,9 @@ class PartitionLog:
         self.compaction.uncleaned_from(end_offset)
         self.state.limit_removal_marks(end_offset)
         if segment.damage and segment.damage[-1].end_offset == end_offset:
-            self.begin_segment(end_offset, 0)  # the name of the next segment tells a restart where the range ends
+            # The log now ends in a damaged range. After a restart, only the next segment's name shows where that range
+            # ends.
+            self.begin_segment(end_offset, 0)
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
 
     def _lower_checkpoints(self) -> None:
@@ -626,7 +636,7 @@ class PartitionLog:
             self._inactive_segments.settle()
             self._restart_at(offset)
             self.compaction.uncleanable = None
-            self.storage.failure = None  # everything in doubt was removed
+            self.storage.failure = None  # all files that may have been damaged are gone
         except OSError as error:
             self.storage.fail(f"restarting the log at offset {offset} failed: {error}")
             raise KafkaStorageError(
@@ -635,10 +645,12 @@ class PartitionLog:
 
     def _restart_at(self, offset: Offset) -> None:
         self._reader.forget_positions()
-        # An empty segment that begins later counts too: if it reappeared, records below it would never be copied.
+        # An empty segment that begins after `offset` counts as data too. If it reappeared after a power cut, the
+        # records below it would never be copied.
         holds_data = self.segments.size_bytes > 0 or self.segments.base_offset > offset
         self._owes_removal = self._owes_removal or holds_data or self.flusher.truncation_pending
-        if offset > self.segments.base_offset:  # otherwise a start would take what is below for a missing segment
+        # Store the new log start first, or recovery would think that a segment below it is missing.
+        if offset > self.segments.base_offset:
             self.state.store_log_start(offset)
         self.flusher.truncated_to(offset)
         self.truncations += 1
@@ -658,7 +670,7 @@ class PartitionLog:
             self.storage.file_system.sync_folder(self.directory)
             self._owes_removal = False
         self.state.store_log_start(offset)
-        self._lower_checkpoints()  # a full disk has space now; this must succeed before anything is copied
+        self._lower_checkpoints()  # if the disk was full, it has space now; this must succeed before any append
         self.producer_states.clear(offset)
         self._epochs.clear()
         self.damage.state_was_rebuilt()
@@ -668,7 +680,7 @@ class PartitionLog:
         logger.info("log_restarted partition=%s start_offset=%d", self.topic_partition, offset)
 
     def take_producers(self, snapshot: bytes) -> None:
-        """Gives an empty log the state of the producers at its start, so that it recognizes their retries (rule 17).
+        """Loads a producer snapshot into an empty log, so that it recognizes retries of earlier batches (rule 17).
 
         :raises KafkaStorageError: the disk failed, or the snapshot is damaged.
         """
@@ -682,11 +694,13 @@ class PartitionLog:
         self.producer_states = states
 
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
-        """Hides all records below `offset` (DeleteRecords, or the leader's log start). Returns whether the log start
-        moved. `at_once` writes it to disk, so that it survives if the process is killed now; that blocks.
+        """Hides all records below `offset`, and returns True if the log start has moved.
+
+        This serves DeleteRecords, and followers that adopt their leader's log start. With `at_once`, the call blocks to
+        write the log start to disk, so that it survives if the process is killed.
 
         :raises OffsetOutOfRangeError: `offset` is past the log end.
-        :raises KafkaStorageError: it had to be written, and the disk failed.
+        :raises KafkaStorageError: the log start had to be written, and the disk failed.
         """
         if offset > self.log_end_offset:
             raise OffsetOutOfRangeError(f"{self.topic_partition}: log start {offset} would pass {self.log_end_offset}")
@@ -701,7 +715,7 @@ class PartitionLog:
             except OSError as error:
                 raise self.storage.error("cannot write the log start", error) from error
         if at_once and (moves or self._owes_log_start) and self.checkpoint_now is not None:
-            self._owes_log_start = True  # until it is written, even if only a later call succeeds
+            self._owes_log_start = True  # stays set if the write fails, so that a later call repeats it
             try:
                 self.checkpoint_now(self)
                 self.state.store_log_start(self.log_start_offset)
@@ -711,11 +725,14 @@ class PartitionLog:
         return moves
 
     def take_deleted_files(self) -> list[str]:
-        """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
+        """Returns the files that were renamed for deletion since the last call.
+
+        The caller removes them after file.delete.delay.ms.
+        """
         return self._inactive_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
     def restore_topic_id(self, topic_id: TopicId, *, is_presumed: bool = False) -> None:
-        """Gives the log the id that the cluster's metadata have.
+        """Sets the log's topic id to the one in the cluster's metadata.
 
         :raises KafkaStorageError: the disk failed.
         """
@@ -723,7 +740,8 @@ class PartitionLog:
         stored = self.state.stored
         doubt = max(stored.doubt, Doubt.PRESUMED_ID) if is_presumed else stored.doubt
         try:
-            for segment in self.segments:  # with the old id, a start would take them for another topic's
+            # The summaries have the old id, so recovery would assign their segments to another topic.
+            for segment in self.segments:
                 segment.remove_summary()
             storage.file_system.sync_folder(storage.directory)
             self.state.store(stored._replace(topic_id=topic_id, doubt=doubt))
@@ -735,9 +753,9 @@ class PartitionLog:
         storage.note_rebuilt(f"{storage.directory}/{PARTITION_METADATA} is damaged", "the cluster's metadata")
 
     def relocate(self, directory: str) -> None:
-        """Goes on with a synced copy of its folder. No flush, compaction or repair may be running."""
+        """Switches to a synced copy of the log's folder. No flush, compaction or repair may be running."""
         self.storage.directory = directory
-        self.truncations += 1  # a thread that reads may have missed a file
+        self.truncations += 1  # makes readers in other threads notice, because they may have missed a file
         self._reader.forget_positions()
         self.take_deleted_files()  # they are deleted with the old folder
         for segment in self.segments:
@@ -755,7 +773,7 @@ class PartitionLog:
 
     @property
     def owes_flush(self) -> bool:
-        """True if flush.messages requires a flush before anybody learns about the newest records."""
+        """True if flush.messages requires a flush before the newest records are acknowledged or served."""
         return self.log_end_offset >= self._flush_at
 
     def owes_flush_of(self, offset: int) -> bool:
@@ -771,9 +789,10 @@ class PartitionLog:
             self.on_flush_wanted(self)
 
     async def flush(self) -> None:
-        """Returns once the present content of the log is on disk. Only then the recovery point moves.
+        """Returns once the log's current content is on disk. Only then does the recovery point move.
 
-        :raises KafkaStorageError: the disk failed, and so has the log: nobody knows how much of it is on disk.
+        :raises KafkaStorageError: the disk failed. The log is marked as failed, because it is unknown how much of it is
+            on disk.
         :raises DescriptorsExhaustedError: nothing has changed; try again.
         """
         await self.flusher.flush(self.log_end_offset)

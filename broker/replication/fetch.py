@@ -3,7 +3,7 @@
 Consumers with isolation.level=read_committed read up to the last stable offset, and are told which of the transactions
 in the records were aborted (KIP-98).
 
-What is older than the disk's first offset comes from the bucket, if the topic is tiered (`bucket/history.py`).
+In a tiered topic, records before the local log's start are read from the bucket (`bucket/history.py`).
 
 Followers have their own path: see `streams/leader_session.py`.
 """
@@ -37,7 +37,9 @@ if TYPE_CHECKING:
 
 _NO_ERROR: Final = ErrorCode.NONE  # Python 3.11 is slow to look up a member of an enum
 _DOWNLOAD_WAIT_MS_MIN: Final = 500
-"""Even a fetch that does not wait for new records waits this long for old ones, as with remote.fetch.max.wait.ms."""
+"""A fetch waits at least this long for a download from the bucket, even if its own maximum wait is shorter. Compare
+Kafka's remote.fetch.max.wait.ms.
+"""
 
 
 class Reader:
@@ -62,7 +64,7 @@ class Reader:
         return FetchPositions(self._clock, self.queue_of)
 
     def queue_of(self, request: PartitionFetch, read_committed: bool) -> FetchQueue | None:
-        """Returns where a fetch waits for the records of a partition, or None if this broker has no replica of it."""
+        """Returns the queue in which fetches wait for this partition, or None if this broker has no replica of it."""
         partition = self._partitions.get(request.topic, request.partition)
         if partition is None:
             return None
@@ -71,11 +73,10 @@ class Reader:
     def wait_for_records(
         self, fetch: Fetch, outcomes: Sequence[FetchOutcome], positions: FetchPositions | None = None
     ) -> asyncio.Future[None] | None:
-        """Returns a future for the fetch to wait for, or None if `outcomes` can be sent at once.
+        """Returns a future that is done when it is time to read again, or None if `outcomes` can be sent at once.
 
-        Otherwise a future that is done when it is time to read again.
-
-        :param positions: those of the fetch's stream, whose idle partitions it also waits for
+        :param positions: the state of the fetch's stream, if it has one. The fetch also waits for the stream's idle
+            partitions.
         """
         size_bytes = 0
         is_downloading = False
@@ -115,7 +116,7 @@ class Reader:
         return future
 
     def _wait_on_partitions(self, waiting: WaitingFetch, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> None:
-        """Adds the fetch to the queue of each partition, and notes in which of them it has reached the end."""
+        """Adds the fetch to each partition's queue, and notes the partitions in which it has reached the end."""
         for place, request in enumerate(fetch.partitions):
             partition = self._partitions.get(request.topic, request.partition)
             if partition is None:
@@ -130,15 +131,16 @@ class Reader:
                 fetch.caught_up[place] = (partition, leader, outcome)
 
     def _not_sent(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> None:
-        """Takes back what was counted for records that are read again later."""
+        """Subtracts these records from the traffic counters, because they will be read and counted again."""
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):
             partition = self._partitions.get(request.topic, request.partition)
             if partition is not None:
                 partition.traffic.bytes_out -= len(outcome.records)
 
     def _confirmation(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
-        """Returns a future that is done when this broker knows if it still leads, or None unless a consumer is past the
-        log end.
+        """Starts to confirm the leadership of each partition in which the consumer is past the log end.
+
+        Returns a future that is done when the results are in `fetch.confirmed`, or None if there is no such partition.
         """
         asked = [
             request for request, outcome in zip(fetch.partitions, outcomes, strict=True) if outcome.to_be_confirmed
@@ -160,7 +162,8 @@ class Reader:
 
     async def is_confirmed(self, leader: LeaderReplica) -> bool:
         """Returns True if no other broker has replaced this leader. Only then may it reset a consumer (rule 15)."""
-        # A sole member of the ISR needs no confirmation, but an unclean election may have replaced it.
+        # A leader that is alone in the ISR has no follower to ask, but an unclean election may have replaced it. It
+        # must therefore be in touch with the controllers.
         return await leader.still_leads(self._in_touch) and (bool(leader.state.possible_successors) or self._in_touch())
 
     def read(self, fetch: Fetch, user: str = "", requester: Requester = BROKER) -> list[FetchOutcome]:
@@ -168,7 +171,7 @@ class Reader:
 
         After a wait, partitions that had nothing new are read again only if they have changed.
 
-        :param user: a large batch must fit this user's share of the responses
+        :param user: the user whose share of the memory for responses a large batch must fit into
         :param requester: the client that pays for downloads from the bucket
         """
         left_bytes = fetch.max_bytes
@@ -217,7 +220,7 @@ class Reader:
             if replica is not None:
                 return _fetch_outcome(partition, high_watermark, last_stable_offset, preferred_read_replica=replica)
         if leader is None and request.fetch_offset > partition.log.log_end_offset:
-            # The consumer may take this broker for the leader, and OFFSET_OUT_OF_RANGE would then reset it.
+            # The consumer may believe that this broker is the leader, and OFFSET_OUT_OF_RANGE would reset its position.
             return _fetch_outcome(
                 partition,
                 high_watermark,
@@ -298,7 +301,10 @@ class Reader:
         return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted, records)
 
     def _follower(self, fetch: Fetch, request: PartitionFetch, error: ErrorCode) -> Partition | ErrorCode:
-        """Returns this broker's follower, if the fetch may read it after `Partitions.leading` has returned `error`."""
+        """Returns this broker's follower replica if the fetch may read from it, and otherwise an error code.
+
+        :param error: the error that `Partitions.leading` has returned
+        """
         if error is not ErrorCode.NOT_LEADER_OR_FOLLOWER or not fetch.from_any_replica:
             return error
         partition = self._partitions.get(request.topic, request.partition)
@@ -363,7 +369,7 @@ def _records(
 
 
 def _aborted_in(log: PartitionLog, fetch_offset: Offset, records: Buffer) -> Sequence[AbortedTransaction]:
-    """Returns the aborted transactions that a consumer must know of to skip their batches in `records`.
+    """Returns the aborted transactions that a consumer needs in order to skip their batches in `records`.
 
     :raises KafkaStorageError: the disk failed.
     """
@@ -390,7 +396,7 @@ def _divergence(partition: Partition, request: PartitionFetch) -> tuple[LeaderEp
 def _is_all_gone(log: PartitionLog, begin: Offset, end: Offset) -> bool:
     """Returns True if compaction has removed every record between these two offsets.
 
-    A log that was copied after that does not know the epochs there, which is no divergence.
+    A replica that was copied after the compaction does not know the epochs in that range. This is not a divergence.
     """
     if not log.state.has_gaps or not begin < end <= log.log_end_offset:
         return False
@@ -413,7 +419,7 @@ def _fetch_outcome(
     to_be_confirmed: bool = False,
     aborted_transactions: Sequence[AbortedTransaction] | None = None,
 ) -> FetchOutcome:
-    """Returns the outcome without records."""
+    """Returns an outcome that has no records."""
     return FetchOutcome(
         error,
         message,

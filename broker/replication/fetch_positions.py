@@ -1,14 +1,14 @@
-"""The partitions that a consumer's fetch stream waits for, so that a request need not name or read them all. Pure.
+"""Remembers the partitions of a consumer's fetch stream, so that a request need not name or read them all. Pure.
 
     from     to       when
     absent   active   a request names the partition
-    active   idle     a read has found it at its end
+    active   idle     a read finds that the consumer has reached its end
     idle     active   records are committed, its leader changes, or `RECHECK_MS` have passed
     active   absent   a response has records or an error for it; the consumer names it again when it has room
     any      absent   a request tells the broker to forget it
 
-Only active partitions are read, in the order in which they became active. So those that did not fit into one response
-come first in the next.
+Only active partitions are read, in the order in which they became active. Partitions that did not fit into one response
+therefore come first in the next.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from .partition_request import Fetch, FetchOutcome, PartitionFetch
 from .purgatory import FetchQueue, WaitingFetch
 
 RECHECK_MS: Final = 500
-"""Idle partitions are read this often, to find the errors that no partition announces, such as a revoked permission."""
+"""Idle partitions are read again this often, to find errors that do not wake them, such as a revoked permission."""
 
 _Key = tuple[str, int]
 
@@ -52,7 +52,7 @@ class FetchPositions:
         self._active[key] = request
 
     def forget(self, key: _Key) -> None:
-        """Removes a partition, if it is there."""
+        """Removes a partition, if the stream has it."""
         self.wanted.pop(key, None)
         self._active.pop(key, None)
         self._reported.pop(key, None)
@@ -66,7 +66,7 @@ class FetchPositions:
             self.forget(key)
 
     def set_successor(self, has_successor: bool) -> None:
-        """Notes whether another request has arrived. A fetch does not wait for records in front of one."""
+        """Records whether another request has arrived. If so, the current fetch stops waiting for records."""
         self._has_successor = has_successor
         if has_successor and self._waiting is not None:
             self._waiting.finish()
@@ -86,7 +86,7 @@ class FetchPositions:
         return Fetch(self._reading, max(0, self._deadline_ms - now_ms), min_bytes, max_bytes, read_committed)
 
     def include_active(self) -> None:
-        """Adds the active partitions to the current fetch. Those that it has already keep their places."""
+        """Adds the active partitions to the current fetch. Partitions that it already has keep their indexes."""
         now_ms = self._clock.monotonic_ms()
         if now_ms - self._checked_ms >= RECHECK_MS:
             self._checked_ms = now_ms
@@ -95,13 +95,13 @@ class FetchPositions:
         self._reading[:] = self._active.values()
 
     def wait_with(self, waiting: WaitingFetch) -> None:
-        """Lets the records of the idle partitions count for the wait of the current fetch."""
+        """Makes new records in idle partitions count toward the bytes that the current fetch waits for."""
         self._waiting = waiting
         if self._has_successor:
             waiting.finish()
 
     def settle(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> list[tuple[PartitionFetch, FetchOutcome]]:
-        """Ends the current fetch, and returns what is new to the consumer.
+        """Ends the current fetch, and returns the partitions that have records, errors or new offsets to report.
 
         Nothing may be awaited between the last read and this call, or a partition with new records could become idle.
         """

@@ -1,15 +1,19 @@
-"""Keeps a follower from deleting records on its leader's word alone (rule 36). `rules/follower.py` decides.
+"""Keeps a follower from deleting records just because its leader lacks them (rule 36).
+
+`rules/follower.py` makes the decisions. This module holds the guard's state, and reports conflicts:
 
     from        to          when
-    following   stopped     the leader wants records deleted that are committed, or may be; the controllers are told
-    following   copying     they may be deleted, but must be set aside first
-    following   keeping     the leader's log starts later for no good reason; this replica copies on, and keeps its own
-    stopped     following   a new leader epoch, or the controllers let it go on, or the log start has been explained
+    following   stopped     following would delete records that may be committed; the controllers are told
+    following   copying     the records may be deleted, but a copy must be set aside first
+    following   keeping     the leader's log starts later without a valid reason; this replica keeps its older records
+    stopped     following   a new leader epoch, or the controllers allow it, or the log start has been explained
     copying     following   the copy is on disk
     keeping     following   a new leader epoch, or the log start has been explained
 
-A stopped or copying follower withdraws its position, so it falls out of the ISR like one that lags. One that is keeping
-goes on, because it can only be elected, with its longer log, once it is in the ISR.
+A log start is "explained" if retention or DeleteRecords deleted the records below it.
+
+A follower that is stopped or copying stops fetching, so it drops out of the ISR like one that lags. A follower that is
+keeping continues to fetch, because it must be in the ISR before it can be elected with its longer log.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ _NOTHING: Final = range(0)
 
 
 class GuardWork(Protocol):
-    """The work that takes time; see `Conflicts`."""
+    """The slow work that a guard hands off. `Conflicts` implements it."""
 
     def tell(self, guard: ReplicaGuard) -> None: ...
 
@@ -96,33 +100,36 @@ class GuardedReplica(Protocol):
 
 
 class ReplicaGuard:
-    """The state of one replica's guard."""
+    """Checks each deletion that a leader asks of one follower, and remembers the follower's objections."""
 
     def __init__(self, replica: GuardedReplica) -> None:
         self.replica: Final = replica
         self.waits_for: StopFollowing | SetAsideFirst | None = None
-        self.keeps: LogStart | None = None  # why its log starts before the leader's
-        self.heard_log_start = Offset(0)  # the leader's while `keeps` is set, so that it is not sent over and over
-        self.leader_high_watermark = Offset(0)  # in the response that it objected to
-        self.diverging_offset: Offset | None = None  # from where on that response wanted its records deleted
-        self.has_matched = False  # in this leader epoch, the leader has found that the logs agree
-        self._is_disputed = False  # it has refused to delete records; that outlasts a leader epoch
+        self.keeps: LogStart | None = None  # why this log starts before the leader's, if it does
+        # The leader's log start while `keeps` is set. The follower reports it as its own, so that the leader does not
+        # send it again and again.
+        self.heard_log_start = Offset(0)
+        self.leader_high_watermark = Offset(0)  # from the response that the follower objected to
+        self.diverging_offset: Offset | None = None  # the first offset that this response would have deleted
+        self.has_matched = False  # True once the leader of this epoch has found that the logs agree
+        self._is_disputed = False  # True after a refusal to delete records, even in later leader epochs
         self._leader_epoch = NONE_ID
         self._matched_epoch = NONE_ID
         self._unclean_epoch = NONE_ID
         self._must_keep = self._was_in_isr = False
-        self._stands = False  # the controllers have noted its conflict, perhaps under an earlier leader or process
+        # True if the metadata list this replica as conflicting, which may date from an earlier leader or process.
+        self._stands = False
         self._is_reported = False
         self._set_aside = _NOTHING
 
     @property
     def is_in_conflict(self) -> bool:
-        """True if there is something to tell the controllers in this leader epoch."""
+        """True if the follower has a conflict to report to the controllers in this leader epoch."""
         return self._is_reported
 
     @property
     def has_lost_start(self) -> bool:
-        """True if nothing explains this replica's own log start. It takes back what its leader has below that."""
+        """True if this replica's own log start is unexplained. It then copies the older records from its leader."""
         log = self.replica.log
         return log.state.explained_to < log.log_start_offset
 
@@ -134,13 +141,16 @@ class ReplicaGuard:
 
     @property
     def _is_overruled(self) -> bool:
-        """An unclean election leaves nobody but its leader electable, so an electable replica has matched since."""
+        """True if this replica has not matched a leader's log since the last unclean election.
+
+        An unclean election leaves only the new leader electable, so any electable replica has matched since then.
+        """
         last_epoch = self.replica.log.epoch_cache.latest_epoch
         known_epoch = max(self._matched_epoch, NONE_ID if last_epoch is None else last_epoch)
         return known_epoch < self._unclean_epoch and not self.replica.electable
 
     def take(self, image: PartitionImage) -> bool:
-        """Applies metadata, after the replica has. Returns True if a follower that was stopped must fetch again."""
+        """Applies new metadata, after the replica has done so. Returns True if a stopped follower must fetch again."""
         broker_id = self.replica.host.broker_id
         must_keep = image.must_keep_log(broker_id)
         is_new = image.leader_epoch != self._leader_epoch
@@ -154,7 +164,8 @@ class ReplicaGuard:
             self._end_objection()
         has_joined = self.replica.in_isr and not self._was_in_isr
         self._was_in_isr = self.replica.in_isr
-        # The leader of an idle partition sends nothing to a follower whose log agrees, but takes it into the ISR.
+        # Joining the ISR also shows that the logs agree. If the partition is idle, the leader sends no response that
+        # would say so.
         if image.leader == broker_id or (has_joined and not is_new and self.keeps is None):
             self._settle()
         elif self.keeps is LogStart.UNEXPLAINED and self.replica.in_isr:
@@ -187,7 +198,10 @@ class ReplicaGuard:
         *,
         keeps_copy: bool = False,
     ) -> Action:
-        """Returns `action` if it may be carried out now, and else why not. For `keeps_copy`, see `Standing`."""
+        """Returns `action` if it may be carried out now, and otherwise `StopFollowing` or `SetAsideFirst`.
+
+        :param keeps_copy: see `Standing.keeps_copy`
+        """
         replica = self.replica
         log = self.replica.log
         standing = Standing(
@@ -217,12 +231,15 @@ class ReplicaGuard:
         return verdict
 
     def high_watermark_fell(self) -> None:
-        """Stores it at once. After a kill, the old one would make records that are copied next pass for committed."""
+        """Writes the lowered high watermark to the checkpoint at once.
+
+        If the process were killed, the old value would make the records that are copied next look committed.
+        """
         log = self.replica.log
         try:
             if log.checkpoint_now is not None:
                 log.checkpoint_now(log)
-        except OSError as error:  # the next round writes it
+        except OSError as error:  # the next periodic checkpoint writes it
             logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
 
     def allows_log_start(self, response: LeaderResponse, data: ReplicaPartitionData) -> bool:
@@ -257,8 +274,9 @@ class ReplicaGuard:
         return False
 
     def explains_log_start(self, data: ReplicaPartitionData) -> bool:
-        """Judges the log start like `allows_log_start`, for a follower whose disk is full, and whose log the leader has
-        not looked at.
+        """Judges the leader's log start like `allows_log_start`, but does not object to it.
+
+        This is for a follower whose disk is full, and whose log the leader has not compared with its own.
         """
         return self._judge(data) is LogStart.EXPLAINED
 
@@ -292,7 +310,8 @@ class ReplicaGuard:
         self.leader_high_watermark = response.high_watermark
         self.diverging_offset = None if stop.objection is Objection.LOG_START else stop.first_offset
         self._is_disputed = True
-        if stop.objection is not Objection.UNCOMPARED or self._stands:  # otherwise it is only a question so far
+        # An uncompared log is not reported as a problem until the controllers have recorded a conflict.
+        if stop.objection is not Objection.UNCOMPARED or self._stands:
             self._report_stop(stop)
         if stop.objection is Objection.LOG_START:
             replica.host.conflicts.watch(self)
@@ -316,16 +335,16 @@ class ReplicaGuard:
     # --- what `Conflicts` calls ------------------------------------------------------------------------------
 
     def look_again(self) -> bool:
-        """Arranges for the leader's log start to be judged again. False if this replica no longer objects to it."""
+        """Arranges for the leader's log start to be judged again. Returns False if the objection has ended."""
         stop = self.waits_for
         if isinstance(stop, StopFollowing) and stop.objection is Objection.LOG_START:
-            self.waits_for = None  # its position cannot count for the ISR, so asking does no harm
+            self.waits_for = None  # fetching again is safe, because its position cannot get it into the ISR
             return True
         self.heard_log_start = Offset(0)
         return self.keeps is not None
 
     def was_set_aside(self, wanted: SetAsideFirst) -> None:
-        """Lets the replica ask its leader again, now that the copy is on disk."""
+        """Lets the replica fetch again, now that the records have been set aside on disk."""
         replica = self.replica
         first = wanted.first_offset
         if wanted.is_overruled and first < replica.high_watermark:
@@ -338,7 +357,7 @@ class ReplicaGuard:
 
 
 def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
-    """Returns the first offset from `offset` on that is not in a gap which compaction has left."""
+    """Returns the first offset at or after `offset` that is not in a gap left by compaction."""
     if not log.state.has_gaps or not log.log_start_offset <= offset < log.log_end_offset:
         return offset
     try:

@@ -1,8 +1,9 @@
-"""The leader's side of one partition replica: its log, its core of rules, and the requests that wait for them.
+"""The leader's side of one partition: its log, its replication state, and the requests that wait on it.
 
-The core (`rules/leader.py`) decides, and this module carries out the effects at once and in order. A new high watermark
-completes the produce and fetch requests that waited for it, and is sent to the followers. An ISR change is sent to the
-controllers. Only `still_leads` awaits, and it changes nothing, so a partition is consistent whenever another task runs.
+The pure core (`rules/leader.py`) decides, and this module carries out its effects at once and in order. A new high
+watermark completes the produce and fetch requests that waited for it, and is sent to the followers. An ISR change is
+sent to the controllers. Only `still_leads` awaits, and it changes nothing, so a partition is consistent whenever
+another task runs.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 PartitionKey = tuple[bytes, int]
-"""The topic id, in 16 bytes, and the partition: the key by which messages between brokers name a partition."""
+"""The 16 bytes of the topic id, and the partition number. Messages between brokers name a partition by this key."""
 
 CONFIRMATION_TIMEOUT_MS: Final = 5_000
 """How long `still_leads` waits. A follower that hangs is removed from the ISR, or fenced, in about that time."""
@@ -65,11 +66,13 @@ UNDER_MIN_ISR_TIMEOUT_MS: Final = 500
 _JOIN_WAIT_MS: Final = 2_000
 _UNUSUAL: Final = CONTROL_FLAG | TRANSACTIONAL_FLAG
 _UNCOMMITTED_MAX: Final = 1_000
-"""How many batch sizes are kept separately. While the ISR is too small, no batch is committed, and any number waits."""
+"""The most uncommitted batches whose sizes are tracked separately. Further sizes are added to the last entry, because
+any number of batches can pile up while the ISR is too small.
+"""
 
 
 class ArmedStream(Protocol):
-    """A follower's stream that waits for changes in a partition."""
+    """A follower's stream that is "armed", which means that it waits to be told of changes in a partition."""
 
     def data_ready(self, key: PartitionKey) -> None:
         """Signals that there is something to send now. The stream is no longer armed for this partition."""
@@ -80,13 +83,13 @@ class ArmedStream(Protocol):
     def log_start_ready(self, key: PartitionKey) -> None:
         """Signals that the log start offset has advanced.
 
-        It can be sent a little later, too, but somebody may wait for it.
+        It can also be sent a little later, but should be sent soon, because a deletion may be waiting for it.
         """
 
     def isr_proposed(self, key: PartitionKey) -> None:
         """Signals that this follower may be about to join the ISR.
 
-        Then the high watermark waits for it, so no throttle applies.
+        The high watermark then waits for this follower, so it must not be throttled.
         """
 
 
@@ -104,7 +107,7 @@ class LeaderHost(Protocol):
 
     @property
     def validates_records(self) -> bool:
-        """False if the records of produced batches are only read where that cannot be avoided."""
+        """True if every produced record is validated. Otherwise records are parsed only where that is unavoidable."""
 
     @property
     def timeout_factor(self) -> float: ...
@@ -113,7 +116,7 @@ class LeaderHost(Protocol):
         """Proposes this ISR to the controllers until they answer."""
 
     def unsettled(self, leader: LeaderReplica) -> None:
-        """Schedules regular calls of `ticked` until the leader's core is settled, because it now depends on time."""
+        """Schedules regular calls of `ticked`, for as long as the leader's state depends on the passing of time."""
 
 
 class LeaderReplica:
@@ -131,7 +134,7 @@ class LeaderReplica:
     ) -> None:
         """Creates the leadership.
 
-        `produces` are requests that have waited for the ISR since this broker's previous leadership.
+        :param produces: the requests that still wait for the ISR from this broker's previous leader epoch
         """
         self._host = host
         self._topic = topic
@@ -139,24 +142,28 @@ class LeaderReplica:
         self.topic_id_partition: Final = topic_id_partition
         self.key: Final[PartitionKey] = (topic_id_partition.topic_id.bytes, topic_id_partition.partition)
         self.state: Final = state
-        self.is_watched = False  # while the host calls `ticked`
+        self.is_watched = False  # True while the host calls `ticked` regularly
         self.produces = ProduceQueue() if produces is None else produces
         self.fetches: Final = FetchQueue()
-        self._stable_fetches: StableFetches | None = None  # once a consumer has waited under read_committed
+        self._stable_fetches: StableFetches | None = None  # created when a read_committed consumer first waits
         self.guards: Final = TransactionGuards(log)
-        self.produced_batches = 0  # by clients, in this leader epoch
-        # The producer snapshot at the end of the last upload, and whether a new follower waits for it.
+        self.produced_batches = 0  # the batches from clients in this leader epoch
+        # The offset and the producer snapshot at the end of the last upload to the bucket, and whether a new follower
+        # is waiting for that snapshot.
         self.uploaded_producers: tuple[int, bytes] | None = None
         self.wants_producers = False
         self.append_times: Final = AppendTimes()
         self.armed: Final[dict[ArmedStream, None]] = {}
-        # End offsets and sizes of the batches above the high watermark, which waiting fetches count.
+        # The end offsets and sizes of the batches above the high watermark. When they are committed, their sizes count
+        # toward the `min_bytes` of waiting fetches.
         self._uncommitted: Final[deque[tuple[Offset, int]]] = deque()
         if state.log_end_offset > state.high_watermark:
             self._uncommitted.append((state.log_end_offset, SURELY_ENOUGH_BYTES))
         self.low_watermark_listeners: Final[dict[Callable[[], None], None]] = {}
         self.follower_log_starts: Final[dict[BrokerId, Offset]] = {}
-        self._joining: Final[dict[BrokerId, int]] = {}  # followers that lack only the log start, and until when
+        # The followers that need only the log start to join the ISR, each with the time until which deletions wait for
+        # it.
+        self._joining: Final[dict[BrokerId, int]] = {}
         state.has_log_start = self._has_log_start
         self._confirmations: Final = Confirmations()
         self._note_unflushed()
@@ -172,7 +179,7 @@ class LeaderReplica:
 
     @property
     def is_first(self) -> bool:
-        """True if the partition has had no other leader epoch."""
+        """True if this is the partition's first leader epoch."""
         return self.state.leader_epoch == self._log.first_leader_epoch
 
     # --- produce ---------------------------------------------------------------------------------------------
@@ -188,15 +195,16 @@ class LeaderReplica:
         guard: TransactionGuard | None = None,
         start: int | None = None,
     ) -> AppendedBatch | UnpreparedBatch:
-        """Checks one produced batch and appends it. A writable memoryview is patched in place. For `start`, see
-        `PartitionProduce`.
+        """Checks one produced batch and appends it.
+
+        A writable memoryview is modified in place. See `PartitionProduce` for `start`.
 
         If this returns an `UnpreparedBatch`, nothing was appended: prepare it, and call this again with `prepared`.
 
         :raises UnjoinedBatch: nothing was appended, because the producer has no open transaction here. Ask its
             coordinator, and call this again with the `guard`.
-        :raises KafkaError: the batch was not appended. After a KafkaStorageError the next ones will fail too, after a
-            DiskFullError until there is space.
+        :raises KafkaError: the batch was not appended. After a KafkaStorageError, later appends fail too. After a
+            DiskFullError, they fail until there is space again.
         """
         if prepared is not None and prepared.suits(config):
             records = prepared.records
@@ -212,7 +220,7 @@ class LeaderReplica:
         # The topic's settings may have become stricter since a batch was first appended, but its retry is still a
         # duplicate. If it were refused, the client would assume that it was not written, and write it again (rule 17).
         is_unusual = header.attributes & _UNUSUAL
-        # Coordinators do not number the batches that they write in a producer's transaction.
+        # The batches that a coordinator writes in a producer's transaction have no sequence numbers.
         is_unnumbered = is_own_state and is_unusual > 0
         if is_unnumbered or header.producer_id < 0 or not self._is_duplicate(header):
             _check_size(header, config)
@@ -249,7 +257,7 @@ class LeaderReplica:
         return appended
 
     def append_copy(self, batches: bytearray, *, gaps: bool) -> None:
-        """Appends batches that have their offsets and this leader's epoch already (`copies.py`).
+        """Appends batches that already have their offsets and this leader's epoch (see `copies.py`).
 
         :raises KafkaStorageError: as `append`, but some of the batches may have been appended.
         """
@@ -276,9 +284,9 @@ class LeaderReplica:
             self._host.unsettled(self)
 
     def _note_unflushed(self) -> None:
-        """Holds the high watermark at the recovery point while the log owes a flush.
+        """Holds the high watermark at the recovery point while flush.messages requires a flush.
 
-        Consumers must not act on a record that flush.messages applies to while a power failure can take it back.
+        With that setting, consumers must not see a record that a power failure could still erase.
         """
         self.state.unflushed_offset = self._log.recovery_point if self._log.owes_flush else None
 
@@ -309,13 +317,13 @@ class LeaderReplica:
             return False
         try:
             return self._log.producer_states.check(header, self.is_first) is not None
-        except KafkaError:  # the append will raise it again, if the settings allow the batch
+        except KafkaError:  # the append raises it again, unless the topic's settings refuse the batch first
             return False
 
     def append_marker(self, marker: TransactionMarker, transaction_version: int, now_ms: int, wall_ms: int) -> Offset:
         """Ends a producer's transaction in this partition. A repeated marker is not written again.
 
-        Returns the offset that the high watermark must reach: then the marker is committed.
+        Returns the offset that the high watermark must reach for the marker to be committed.
 
         :raises KafkaError: as `PartitionLog.append_marker`.
         """
@@ -360,17 +368,17 @@ class LeaderReplica:
         return self._confirmations.wanted_from(broker_id)
 
     async def still_leads(self, in_touch: Callable[[], bool]) -> bool:
-        """Returns True if no other broker had become the leader when this was called.
+        """Returns True if this broker was still the leader at the time of the call.
 
-        False if one had, or if that is unknown.
+        Returns False if another broker had taken over, or if that could not be found out in time.
 
-        Acks do not need this, because they wait for every replica in sync. It is for statements that a replaced leader
-        could get wrong: which offsets are committed, or that an offset is out of range. (The latter would reset a
-        consumer.)
+        Acknowledgements do not need this check, because they wait for every in-sync replica. It is for responses that a
+        replaced leader could get wrong: a group's committed offsets, or OFFSET_OUT_OF_RANGE, which would reset a
+        consumer's position.
 
         If the ISR is smaller than min.insync.replicas, all replicas would have to confirm, and some are probably down.
-        Then `in_touch` decides after a short wait: it says whether the controllers have just confirmed that this broker
-        is alive.
+        After a short wait, `in_touch` then decides. It returns True if the controllers have recently confirmed that
+        this broker is alive.
         """
         future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
 
@@ -390,9 +398,10 @@ class LeaderReplica:
             self.forget_confirmation(done)
 
     def confirm(self, done: Done) -> None:
-        """Calls `done` once, perhaps immediately, with True if no other broker had become the leader by this call.
+        """Calls `done` once, possibly immediately, with True if this broker was still the leader at this call.
 
-        That takes as long as the slowest possible successor needs to answer, which may be forever: see `still_leads`.
+        It waits for every replica that could have become the leader, which may take forever. `still_leads` adds a
+        timeout.
         """
         if self.state.possible_successors:
             self._ask(done)
@@ -410,7 +419,7 @@ class LeaderReplica:
         self._host.unsettled(self)
 
     def ticked(self, now_ms: int) -> None:
-        """Tells the core the time. Followers that owe an answer are asked again, as the question may have been lost."""
+        """Passes the time to the core, and repeats unanswered confirmation requests, which may have been lost."""
         self.carry_out(self.state.ticked(now_ms))
         if any(follower.asked for follower in self.state.followers.values()):
             self._notify_armed()
@@ -434,7 +443,8 @@ class LeaderReplica:
     def low_watermark(self) -> Offset:
         """The lowest log start offset of all replicas on active brokers, or -1 until each of them has reported it.
 
-        In an inbox or a ladder, the replicas count that can be elected, so that one which lags does not stop delays.
+        In an inbox or a ladder, only the replicas that are in the ISR or about to join it count, so that a lagging
+        replica does not hold up delayed records.
         """
         active: Container[BrokerId] = self._host.active_brokers
         if self._log.config.writes_log_start and not self.state.under_min_isr:
@@ -452,9 +462,11 @@ class LeaderReplica:
     def _has_log_start(self, broker_id: BrokerId, now_ms: int) -> bool:
         """Returns True if a follower has the leader's log start, or does not need it.
 
-        A replica of an inbox or a ladder needs it to join the ISR, or as leader it would move records again.
+        A replica of an inbox or a ladder needs it to join the ISR. Otherwise, if it became the leader, it would move
+        the same delayed records again.
 
-        Deletions wait a moment for one that lacks it, which might otherwise never catch up.
+        If the follower lacks it, deletions wait for this follower for a short time, so that it can catch up with a log
+        start that keeps advancing.
         """
         log = self._log
         if not log.config.writes_log_start or self.follower_log_starts.get(broker_id, 0) >= log.log_start_offset:
@@ -468,12 +480,12 @@ class LeaderReplica:
         :raises KafkaStorageError: the disk failed.
         """
         if offset >= self._log.log_start_offset:
-            self._log.state.deleted_regardless_of_age()  # all that is gone was asked for now, whatever its age
+            self._log.state.deleted_regardless_of_age()  # a request has now asked for everything below `offset`
         if self._log.advance_log_start_to(offset):
             self.log_start_advanced()
 
     def log_start_advanced(self) -> None:
-        """Tells the followers, which delete nothing by themselves."""
+        """Sends the new log start to the followers, which never delete records on their own."""
         for stream in tuple(self.armed):
             stream.log_start_ready(self.key)
 
@@ -530,10 +542,10 @@ class LeaderReplica:
             self.produces.decide_all(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
         self._host.unsettled(self)
 
-    # --- the end ---------------------------------------------------------------------------------------------
+    # --- the end of the leadership ---------------------------------------------------------------------------
 
     def hand_over_produces(self) -> ProduceQueue:
-        """Takes out the produce requests that wait for the ISR, for this broker's next leadership to continue."""
+        """Removes and returns the produce requests that wait for the ISR, for this broker's next leader epoch."""
         produces, self.produces = self.produces, ProduceQueue()
         return produces
 
@@ -551,11 +563,11 @@ class LeaderReplica:
 
 
 def _nobody(_: bool) -> None:
-    """Ignores the result of a round that nobody needs."""
+    """Ignores the result of a confirmation that no request waits for."""
 
 
 def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> None:
-    """Checks the timestamps that the header has, if the records are not read."""
+    """Checks the timestamps in a batch's header. This is used when the records themselves are not parsed."""
     if config.log_append_time:
         return
     oldest_ms = wall_ms - config.message_timestamp_before_max_ms
@@ -568,9 +580,9 @@ def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -
 
 
 def _is_start_of_oversized_batch(records: Buffer, config: TopicConfig) -> bool:
-    """Returns True for the beginning of a large batch that the topic refuses.
+    """Returns True if `records` are only the beginning of a batch that is too large for the topic.
 
-    The gRPC listener does not keep the rest.
+    The gRPC listener discards the rest of such a batch.
     """
     if len(records) < HEADER_SIZE:
         return False

@@ -1,9 +1,11 @@
 """Appends produced record batches to the partitions that this broker leads, and waits for replicas if requested.
 
-A batch passes through `append`, `_append` and `LeaderReplica.append`. You can skip two steps at first, because they
-rarely do anything: `slow_appends` handles batches that take long to check or to recompress, and those that queue behind
-them; `client_workarounds` compensates for what some client libraries do after a refusal. The first batch of a
-transaction in a partition waits until the transaction's coordinator knows of the partition: see `transactions/`.
+A batch passes through `append`, `_append` and `LeaderReplica.append`. On a first reading you can skip two parts that
+are rarely involved. `slow_appends` handles batches that take long to check or recompress, and the batches that queue
+behind them. `client_workarounds` compensates for what some client libraries do after a refusal.
+
+The first batch of a transaction in a partition waits until the transaction's coordinator knows about the partition (see
+`transactions/`).
 """
 
 from __future__ import annotations
@@ -48,11 +50,11 @@ if TYPE_CHECKING:
 _GIVEN_UP: Final = ProduceOutcome(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.message)
 _NO_ERROR: Final = ErrorCode.NONE  # Python 3.11 is slow to look up a member of an enum
 _CONFIRMATION: Final = Offset(-1)
-"""In a `Wait`, in place of an offset: the outcome only counts if the followers confirm that this broker still leads."""
+"""Replaces the offset in a `Wait` whose outcome is valid only if the followers confirm that this broker still leads."""
 
 
 class Appender:
-    """Appends batches for all clients. One instance per broker, on one event loop. Appends never await: no locks."""
+    """Appends batches for all clients of a broker. It needs no locks, because appends never await."""
 
     def __init__(self, partitions: Partitions, clock: Clock, verifier: TransactionVerifier | None = None) -> None:
         """Creates the appender. Without `verifier`, batches of transactions are refused."""
@@ -103,7 +105,7 @@ class Appender:
         outcomes: list[ProduceOutcome] = []
         waits: list[Wait] = []
         slow: list[tuple[int, PartitionProduce]] = []
-        slow_names: set[QueueName] = set()  # if a request names a partition twice, its batches stay in order
+        slow_names: set[QueueName] = set()  # keeps the batches in order if a request names a partition twice
         now_ms = self._clock.monotonic_ms()
         wall_ms = self._clock.wall_ms()
         for index, request in enumerate(requests):
@@ -136,9 +138,9 @@ class Appender:
     def _append_alone(
         self, request: PartitionProduce, acks: int, timeout_ms: int
     ) -> list[ProduceOutcome] | asyncio.Future[list[ProduceOutcome]] | None:
-        """Appends a single batch, which is what most requests have.
+        """Appends a single batch. This is the fast path of `append`, because most requests have only one.
 
-        See `append`. Returns None if it was not appended, because it takes longer.
+        Returns None if the batch cannot be appended at once.
         """
         try:
             appended = self._append(request, acks, self._clock.monotonic_ms(), self._clock.wall_ms())
@@ -164,7 +166,9 @@ class Appender:
         prepared: PreparedBatch | None = None,
         guard: TransactionGuard | None = None,
     ) -> Appended | UnpreparedBatch:
-        """Appends one batch. Returns its outcome so far, and with acks=all what to wait for, unless it is committed.
+        """Appends one batch, and returns its provisional outcome.
+
+        If the response must wait for the replicas, it also returns the leader and the offset to wait for.
 
         :raises UnjoinedBatch: see `LeaderReplica.append`.
         """
@@ -200,7 +204,8 @@ class Appender:
                 return self._append(request, acks, now_ms, wall_ms, prepared, guard)
             partition.traffic.produce_failed()
             if acks == ACKS_ALL and refused.error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                # Rule 15: a successor may have the missing batches, and this error ends a producer for good.
+                # Confirm the leadership first (rule 15). A newer leader may have the missing batches, and this error is
+                # fatal for a producer.
                 return refused, leader, _CONFIRMATION
             return refused, None, None
         except KafkaStorageError as error:
@@ -240,7 +245,7 @@ class Appender:
     ) -> TransactionWriter | None:
         """Returns the producer that writes in the transaction; None if no batch is transactional.
 
-        :raises KafkaError: it cannot.
+        :raises KafkaError: transactions are not supported, or the batches are from more than one producer.
         """
         if self._joins is None:
             raise TransactionalIdAuthorizationFailedError("transactions are not supported")
@@ -257,8 +262,9 @@ class Appender:
     ) -> ErrorCode:
         """Makes sure that a partition belongs to the producer's open transaction, so that a marker will end it there.
 
-        Coordinators call this before they append batches of the transaction, which they may do until it ends. Returns
-        NONE, one of the errors of `TransactionVerifier`, or why this broker does not lead in this epoch.
+        Coordinators call this before they append batches for the transaction, and may then append until it ends.
+        Returns NONE, one of the errors of `TransactionVerifier`, or the reason why this broker does not lead in this
+        epoch.
         """
         topic, number = topic_partition
         leading = self._partitions.leading(topic, topic_id, number, leader_epoch)
@@ -279,10 +285,10 @@ class Appender:
             return refused.error_code
         if error is not ErrorCode.NONE or leader.guards.is_joined(producer_id, producer_epoch):
             return error
-        return ErrorCode.INVALID_TXN_STATE  # it has ended since the coordinator answered
+        return ErrorCode.INVALID_TXN_STATE  # the transaction has ended since the coordinator responded
 
     def partition_added(self, topic_partition: TopicPartition, topic_id: TopicId | None, added: AddedPartition) -> None:
-        """Notes that a coordinator has added a partition to a transaction. Another broker may lead it."""
+        """Records that a coordinator has added a partition to a transaction, if this broker leads the partition."""
         topic, number = topic_partition
         leading = self._partitions.leading(topic, topic_id, number, None)
         if not isinstance(leading, ErrorCode):
@@ -303,11 +309,13 @@ class Appender:
         timeout_ms: int,
         leader_epoch: LeaderEpoch | None = None,
     ) -> asyncio.Future[ErrorCode]:
-        """Ends a producer's transaction in one partition, now. The result waits until the ISR has the marker.
+        """Appends a transaction marker to one partition at once. The future is done when the ISR has the marker.
 
-        An error that is there at once means that nothing was written. `transaction_version` says which epochs are
-        right: see `PartitionLog.append_marker`. A marker that was written before is not written again. With a
-        `leader_epoch`, it is refused in any other one.
+        If the future already has an error when it is returned, nothing was written. A repeated marker is not written
+        again.
+
+        :param transaction_version: determines which producer epochs are valid; see `PartitionLog.append_marker`
+        :param leader_epoch: if given, the marker is refused in any other leader epoch
         """
         result: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
         written = self._append_marker(topic_partition, topic_id, marker, transaction_version, leader_epoch)
@@ -345,7 +353,9 @@ class Appender:
         if leader.state.under_min_isr:
             return ErrorCode.NOT_ENOUGH_REPLICAS
         if partition.config.klamm_copy_of and partition.log.open_transaction(marker.producer_id) is None:
-            return leader, partition.log.log_end_offset  # its batches were refused, and the offsets are the source's
+            # The topic is a copy, so the transaction's batches were refused. A marker would take up an offset that
+            # belongs to the source topic.
+            return leader, partition.log.log_end_offset
         try:
             return leader, leader.append_marker(marker, version, self._clock.monotonic_ms(), self._clock.wall_ms())
         except KafkaStorageError as error:
@@ -432,11 +442,11 @@ class Appender:
     def wait_for_capacity(
         self, requests: Iterable[PartitionProduce], *, is_transactional: bool = False
     ) -> Awaitable[None] | None:
-        """Returns what requests must await before `append`, or None.
+        """Returns an awaitable that the caller must wait for before `append`, or None if there is capacity now.
 
-        For servers that do not limit their requests' memory.
+        This is for listeners that do not limit the memory of their requests themselves.
 
-        They must wait if too many bytes are already waiting to be prepared, and their batches would queue behind them.
+        A request must wait if too many bytes are already queued for preparation, and its batches would join that queue.
         """
         slow = self._slow_appends
         if not slow.full:
@@ -471,7 +481,7 @@ class Appender:
         return self._append(request, acks, self._clock.monotonic_ms(), self._clock.wall_ms(), prepared, guard)
 
     def refuse(self, request: PartitionProduce, error: ErrorCode, message: str) -> ProduceOutcome:
-        """Refuses a batch that had to wait in `SlowAppends`, or that a test has aimed a fault at."""
+        """Refuses a batch that had to wait in `SlowAppends`, or for which a test has injected a fault."""
         return self._refuse(request, error, message, self._clock.monotonic_ms())
 
     def topic_id_of(self, topic: str, partition: int) -> TopicId | None:

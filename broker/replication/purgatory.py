@@ -1,8 +1,8 @@
 """Waiting requests: produce requests wait for the high watermark, fetches for enough bytes, and both have deadlines.
 
-Each request is one object with one future, without a task or a timer of its own. The owner of a partition reports
-events, and each report touches only requests that it may complete. A request that waits for several partitions has an
-entry in the queue of each. Entries of completed requests are skipped. Pure.
+Each request is one object with one future, and has no task or timer of its own. The owner of a partition reports
+events, and each event touches only the requests that it may complete. A request that waits for several partitions has
+an entry in each partition's queue. Entries of completed requests are skipped. Pure.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
 
 _BUCKET_MS: Final = 10
-"""Deadlines are rounded up to a multiple of this. So a request may wait up to this much longer, but never shorter."""
+"""Deadlines are rounded up to a multiple of this, so a request may time out a little late, but never early."""
 _TIDY_AT_LEAST: Final = 500
 
 
 class Waiting:
-    """A request with a deadline. `bucket` is for the `Deadlines` that it is in."""
+    """A request with a deadline. `bucket` is managed by the `Deadlines` that holds the request."""
 
     __slots__ = ("bucket", "done")
 
@@ -84,7 +84,7 @@ class Deadlines(Generic[W]):
 
 
 class WaitingProduce(Waiting):
-    """A produce request with acks=all. It is done once each of its partitions is decided."""
+    """A produce request with acks=all. It is done once each of its partitions has a result."""
 
     __slots__ = ("_complete", "errors", "undecided")
 
@@ -134,7 +134,7 @@ class ProduceQueue:
     def add(self, required_offset: Offset, produce: WaitingProduce, index: int) -> None:
         """Adds a request that waits for the high watermark to reach `required_offset`, one past its last record.
 
-        Offsets usually arrive in rising order, which takes a heap constant time. A duplicate's may be lower.
+        Offsets usually arrive in rising order, so the push takes constant time. A duplicate batch may have a lower one.
         """
         self._number += 1
         heappush(self._heap, (required_offset, self._number, produce, index))
@@ -148,21 +148,21 @@ class ProduceQueue:
         self._tidy_at = max(_TIDY_AT_LEAST, 2 * len(self._heap))
 
     def high_watermark_advanced(self, high_watermark: Offset, error: ErrorCode = ErrorCode.NONE) -> None:
-        """Decides all requests whose offset is reached."""
+        """Gives `error` as the result to all requests whose offset the high watermark has reached."""
         heap = self._heap
         while heap and heap[0][0] <= high_watermark:
             _, _, produce, index = heappop(heap)
             produce.decide(index, error)
 
     def decide_all(self, error: ErrorCode) -> None:
-        """Decides all requests, because the leadership is over or the ISR is too small."""
+        """Gives `error` as the result to all requests, because the leadership is over or the ISR is too small."""
         heap, self._heap = self._heap, []
         for _, _, produce, index in heap:
             produce.decide(index, error)
 
 
 class WaitingFetch(Waiting):
-    """A consumer's fetch that found fewer than its min_bytes. It is done at the first event that may change that."""
+    """A consumer's fetch that found fewer than `min_bytes`. It is done when another read may give a better result."""
 
     __slots__ = ("_complete", "_counted", "missing_bytes")
 
