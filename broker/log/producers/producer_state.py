@@ -10,13 +10,14 @@ follower call `record` afterwards. The rules are those of Kafka's ProducerAppend
     unknown, never wrote here; not the first leader  must begin at sequence 0
     unknown otherwise (expired, or its data deleted) any sequence
 
-Kafka accepts any sequence from an unknown producer. But some producers (librdkafka's) go on sending to a new leader
-while batches to the old one are still unanswered, and take an ack as the ack of everything they sent before. If those
-batches were lost with the old leader, acking the next one would ack records that exist nowhere. So a log remembers the
-highest producer id that it may have forgotten: an unknown id above that one never wrote to the log. The first leader of
-a partition has no predecessor that could have lost batches. It accepts any sequence, as Kafka does, because a topic may
-be deleted and created again while its producers run. In version 2 of the transaction protocol each transaction has its
-own epoch and begins at sequence 0, so there an unknown producer must begin at 0 under every leader.
+The fifth rule exists because some producers, such as librdkafka's, send to a new leader while batches to the old one
+are still unanswered. They treat one acknowledgement as covering everything that they sent before. If the earlier
+batches were lost with the old leader, accepting the next one would acknowledge records that exist nowhere. So a log
+remembers the highest producer id that it may have forgotten, and an unknown id above that never wrote to the log.
+
+The first leader of a partition has no predecessor that could have lost batches. It accepts any sequence, because a
+topic may be deleted and created again while its producers run. In version 2 of the transaction protocol, each
+transaction has its own epoch and begins at sequence 0, so an unknown producer must begin at 0 under every leader.
 
 A transaction ends with a marker, for which a leader calls `check_marker` (KIP-890, KIP-1228):
 
@@ -28,14 +29,14 @@ A transaction ends with a marker, for which a leader calls `check_marker` (KIP-8
                                               one is open: InvalidProducerEpochError, the marker is of an earlier one
     higher producer epoch                     appended; from now on, batches of the earlier epochs are refused
 
-In version 1, only the number of the decision tells a marker that comes late from that of the next transaction. The log
-on disk lacks it, so a leader knows the decisions that it has marked itself. A marker that was meant for the leader
-before is refused because of its leader epoch.
+In version 1, only the number of the coordinator's decision distinguishes a late marker from the marker of the next
+transaction. That number is not stored in the log, so a leader knows it only for the markers that it has appended
+itself. A marker that was meant for the previous leader is refused because of its leader epoch.
 
-A client that opens a new producer for every request leaves a million ids a day, and writing them all to a snapshot
-takes seconds. So there is a maximum, which Kafka lacks. Above it, the log forgets the producer that has not written for
-the longest time. That goes by the order of the batches and not by a clock, so that every replica forgets the same ones.
-A producer with an open transaction is never forgotten.
+A client that opens a new producer for every request creates a million ids a day, and writing them all to a snapshot
+takes seconds. So above `PRODUCERS_MAX`, the log forgets the producer that has been idle the longest. It uses the order
+of the batches and not a clock, so that every replica forgets the same ones. A producer with an open transaction is
+never forgotten.
 """
 
 from __future__ import annotations
@@ -60,17 +61,17 @@ from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for co
 
 BATCHES_RETAINED: Final = 5
 PRODUCERS_MAX: Final = 100_000
-"""Per partition. Far fewer new producers arrive in the few minutes for which a client retries a batch."""
+"""The most producers that a partition remembers. Far fewer arrive in the few minutes in which a batch is retried."""
 NO_PRODUCER: Final = -1
 """For `forgotten_up_to`: this log knows every producer that ever wrote to it."""
 ANY_PRODUCER: Final = 2**63 - 1
-"""For `forgotten_up_to`: it is not known whom this log has forgotten."""
+"""For `forgotten_up_to`: this log may have forgotten any producer."""
 _SPARED_MAX: Final = 1_000
-"""Producers with open transactions that the search for one to forget passes over, before it gives up."""
+"""The search for a producer to forget gives up after skipping this many that have open transactions."""
 
 
 class ProducerStates:
-    """All producers of one partition, up to `end_offset` of its log. A new object is for a log that begins there."""
+    """The state of all producers of one partition, as of `end_offset` in its log."""
 
     def __init__(self, end_offset: int = 0) -> None:
         self._entries: Producers = OrderedDict()
@@ -92,25 +93,27 @@ class ProducerStates:
         return self._entries.get(producer_id)
 
     def last_offsets(self) -> frozenset[int]:
-        """Returns the last offsets of the remembered batches. Compaction keeps these batches, if necessary empty."""
+        """Returns the last offsets of the remembered batches. Compaction keeps them, even if they are empty."""
         return frozenset(batch.last_offset for entry in self._entries.values() for batch in entry.batches)
 
     def marker_epochs(self) -> dict[int, int]:
-        """Returns the epochs of the producers of which only a marker is remembered. Compaction keeps these markers."""
+        """Returns the epochs of producers with a marker but no remembered batch. Compaction keeps those markers."""
         return {producer_id: entry.epoch for producer_id, entry in self._entries.items() if not entry.batches}
 
     def open_transaction(self, producer_id: int) -> ProducerEpoch | None:
-        """Returns the epoch of this producer's open transaction."""
+        """Returns the epoch of this producer's open transaction, or None if it has none."""
         entry = self._entries.get(producer_id)
         return None if entry is None or entry.transaction_start is None else ProducerEpoch(entry.epoch)
 
     def check(
         self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int = 1
     ) -> ProducedBatch | None:
-        """Checks whether the leader may append a client's batch. Returns None if it may. If the batch was appended
-        before, returns it with its offsets. `is_first_leader`: the partition has had no other leader epoch.
-        `transaction_version`: of the protocol that the producer uses, if the batch is transactional.
+        """Checks whether the leader may append a client's batch.
 
+        Returns None if it may. If the batch is a duplicate, returns the original with its offsets.
+
+        :param is_first_leader: True if the partition has had no other leader epoch
+        :param transaction_version: the version of the producer's transaction protocol, if the batch is transactional
         :raises OutOfOrderSequenceNumberError: sequences are missing before it, or it is a duplicate older than the last
             five.
         :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
@@ -143,7 +146,7 @@ class ProducerStates:
         )
 
     def check_own_state(self, header: RecordBatchHeader) -> None:
-        """Checks a batch that a coordinator writes for a producer; see `check`. Its sequence number means nothing.
+        """Checks the epoch of a batch that a coordinator writes for a producer. Its sequence number is ignored.
 
         :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
         """
@@ -152,8 +155,9 @@ class ProducerStates:
             raise _old_epoch(header.producer_id, header.producer_epoch, entry)
 
     def check_marker(self, marker: TransactionMarker, transaction_version: int) -> bool:
-        """Checks whether the leader may append the marker that ends a transaction. Returns True if it must not, because
-        it has done so before.
+        """Checks whether the leader may append the marker that ends a transaction.
+
+        Returns True if the marker is a duplicate, which must not be appended again.
 
         :raises InvalidProducerEpochError: the transaction is not the one that the marker was made for.
         :raises TransactionCoordinatorFencedError: a newer coordinator has written to this log.
@@ -230,9 +234,10 @@ class ProducerStates:
     def record_marker(
         self, header: RecordBatchHeader, offset: int, marker: TransactionMarker | None
     ) -> AbortMarker | None:
-        """Records a control batch; see `record`. `marker` is its content; None if compaction has emptied it.
+        """Like `record`, but for a control batch. `marker` is its content, or None if compaction has emptied it.
 
-        Returns the entry for the index of aborted transactions, if this is one that has written something.
+        If the marker aborts a transaction that has records in this log, returns its entry for the index of aborted
+        transactions.
         """
         entry = self._entries.get(header.producer_id) or self._add(header.producer_id)
         if entry.epoch != header.producer_epoch:
@@ -255,7 +260,8 @@ class ProducerStates:
     def _add(self, producer_id: int) -> ProducerEntry:
         excess = len(self._entries) + 1 - PRODUCERS_MAX
         if excess > 0:
-            self._forget_oldest(min(excess, 2))  # there are more if many had to be spared before
+            # The excess can be above 1 if open transactions kept earlier calls from forgetting a producer.
+            self._forget_oldest(min(excess, 2))
         entry = self._entries[producer_id] = ProducerEntry()
         self._any_sequence.discard(producer_id)
         return entry
@@ -296,15 +302,16 @@ class ProducerStates:
         self._entries.clear()
         self.transactions.clear()
         self.end_offset = end_offset
-        # A log from offset 0 gets everything again. If compaction removed something, `batch_missing` is called.
+        # A log that starts at offset 0 copies every batch again. If compaction has removed one, `batch_missing` is
+        # called.
         self.forgotten_up_to = NO_PRODUCER if end_offset == 0 else ANY_PRODUCER
 
     def take_any_sequence_of(self, producer_id: int) -> None:
-        """Lets this unknown producer begin with any sequence."""
+        """Lets this unknown producer begin with any sequence number."""
         self._any_sequence.add(producer_id)
 
     def batch_missing(self) -> None:
-        """Notes that the log held a batch that was not recorded here, from any producer."""
+        """Notes that a batch is missing from the log, so that any producer may have been forgotten."""
         self.forgotten_up_to = ANY_PRODUCER
 
     def encode(self) -> bytes:
