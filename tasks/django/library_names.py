@@ -1,7 +1,7 @@
-"""The private and undocumented names of Django and Python that Klamm uses.
+"""Private and undocumented names of Django and Python that the task backend uses. CONTRIBUTING.md lists the others.
 
 Django's own backends and test tools use the same ones of Django. tests/integration/tasks/test_django.py fails if a
-version lacks one.
+version of Django lacks one, and tests/packaging/test_private_names.py if a version of Python does.
 """
 
 import atexit
