@@ -1,7 +1,7 @@
 """Reads the part of a partition that is in the bucket.
 
-No read waits. If it needs something that is not in memory, it begins the download and raises `Downloading`. A block
-that cannot be read is an error, and never a gap (rule 39).
+Reads never block. A read that needs something which is not in memory starts the download and raises `Downloading`. A
+block that cannot be read causes an error, and is never skipped (rule 39).
 """
 
 from __future__ import annotations
@@ -50,7 +50,8 @@ class History:
     ) -> None:
         """Creates a reader for a partition's records in the bucket.
 
-        `record` returns what the metadata say now. `wake` is called when a download has ended that a read needs.
+        `record` returns the partition's current entry in the metadata. `wake` is called when a download that a read is
+        waiting for has ended.
         """
         self._record = record
         self._recovery_offset = recovery_offset
@@ -60,15 +61,15 @@ class History:
         self._wake = wake
         self._list: ObjectList | None = None
         self._continued_at: deque[int] = deque(maxlen=_READERS_MAX)  # where the last reads have ended
-        self._awaited: tuple[int, Requester] | None = None  # the last read that has waited for the list
+        self._awaited: tuple[int, Requester] | None = None  # the latest read that is waiting for the object list
         self._retry_ms = 0
         self.loading: asyncio.Task[None] | None = None
-        self.list_error: BucketError | None = None  # of the last attempt to load it
+        self.list_error: BucketError | None = None  # why the last attempt to load the object list failed
         self.damaged: Final[dict[Block, str]] = {}
 
     @property
     def is_adopted(self) -> bool:
-        """False after `klamm recover`, until a leader has looked for objects that the metadata have forgotten."""
+        """False after `klamm recover`, until a leader has looked for objects that the recovered metadata lack."""
         return self._record().recovery_offset == self._recovery_offset()
 
     @property
@@ -79,7 +80,7 @@ class History:
 
     @property
     def known_list(self) -> ObjectList | None:
-        """The current list, if it needs no download."""
+        """The current list of the partition's objects, or None if it must be downloaded first."""
         record = self._record()
         if self._list is None or self._list.record is not record:
             if (listed := ObjectList.without_reading(record, self._list)) is None:
@@ -108,12 +109,14 @@ class History:
         if self._awaited is not None:
             offset, requester = self._awaited
             self._awaited = None
-            try:  # this begins the download of its block; if it were woken now, it would get no records
+            # Start to download the block that the waiting read needs. If its fetch were woken now, it would get no
+            # records.
+            try:
                 self.read(offset, requester, max_bytes=0, end_offset=0, min_one_batch=False, large_bytes_max=0)
             except Downloading:
                 return
             except BucketError:
-                pass  # the fetch gets it too
+                pass  # the fetch gets the same error when it reads again
             self._wake()
 
     def _take(self, listed: ObjectList) -> None:
@@ -150,7 +153,8 @@ class History:
         try:
             downloaded = self._batches(block, requester)
         finally:
-            if offset in self._continued_at:  # otherwise the reader may only want a sample
+            # Read ahead only for a client that continues an earlier read. Any other may only want a sample.
+            if offset in self._continued_at:
                 self._read_ahead(blocks, requester)
 
         positions = downloaded.positions
@@ -175,7 +179,7 @@ class History:
             if aborts.marker_offsets[index] >= offset
         ]
         records = downloaded.data[positions[first] : positions[last]]
-        # A slice keeps its whole block in memory until a client has taken it, so a small one is copied.
+        # A slice keeps its whole block in memory until the client has received it, so a small slice is copied.
         if len(records) * _SLICES_MAX < len(downloaded.data):
             return bytes(records), aborted
         return records, aborted
@@ -199,7 +203,7 @@ class History:
         self._wake()
 
     def note(self, block: Block, error: BucketError | None) -> None:
-        """Takes the outcome of a block's download."""
+        """Records whether a block is damaged, after its download has ended."""
         if error is None:
             self.damaged.pop(block, None)
         elif isinstance(error, UnreadableObjectError) and block not in self.damaged:
@@ -232,12 +236,15 @@ class History:
         for block in self._blocks(below):
             if block.base_offset > start:
                 newest = max(newest, block.max_timestamp)
-            else:  # its newest record may be deleted, even if it begins at the start: that can be within a batch
+            else:
+                # The block's newest record may be deleted, so its `max_timestamp` cannot be used. That is also true if
+                # the block begins at the start offset, which can lie within a batch.
                 downloaded = self._batches(block, requester)
                 first = bisect_right(downloaded.next_offsets, start)
                 newest = max(downloaded.timestamps[first + 1 :], default=0)
         record = None
-        # The start may be within a batch.
+        # `newest` omits the first batch, because the start offset may lie within it. So search until no newer record is
+        # found.
         while newer := self.offset_for_timestamp(max(newest, 0), below, find_first, requester):
             record = newer
             timestamp_ms, _ = newer

@@ -1,8 +1,9 @@
 """Decides where the records of an inbox or a ladder go next. Pure.
 
-Each partition of a ladder is a level, in which all records wait equally long. So only the first one needs a timer.
-After its wait, a record goes to the longest level that fits the time left, or to its topic if it is due. Only its own
-header decides whether it is due, so a wait that ends too soon costs one more copy and nothing else.
+Clients write delayed records to a topic's inbox, and the records then wait in its ladder. Each partition of a ladder is
+a level, in which all records wait equally long, so only the level's first record needs a timer. After its wait, a
+record goes to the level with the longest wait that fits the time left, or to its topic if it is due. Only the record's
+own header decides whether it is due, so a wait that ends too soon just costs one more copy.
 
 A record is handled as its *body*: the encoded key, value and headers. They are copied without being decoded.
 """
@@ -21,32 +22,39 @@ from ...proto.records.scan import write_varint
 
 WAITS_MS: Final = tuple(1_000 * 4**level for level in range(LEVELS))
 STEP_BYTES: Final = 256 * 1024
-"""A step ends with the record that reaches this size. Compressed records count with their share of the batch."""
+"""A step, which is one group of records that are moved together, ends when it reaches this size.
+
+A compressed record counts with its share of the compressed batch.
+"""
 _RATIO_MAX: Final = 16
 """However well records are compressed, a step holds at most this many times `STEP_BYTES` of them."""
 _RECORD_BYTES_MIN: Final = 32
-"""Each record counts at least this much, which limits their number in a step."""
+"""Each record counts as at least this many bytes, which limits the number of records in a step."""
 RETRY_FLAG: Final = 0x4000
-"""A bit of a batch's attributes that Kafka does not use. All its records are copies of jobs (`retry_copy.py`)."""
+"""Marks a batch whose records are all retry copies of jobs (`retry_copy.py`). Kafka does not use this attribute bit."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
-"""Hashing a longer key would block the event loop."""
+"""Only this much of a key is hashed, because hashing more would block the event loop."""
 _PLAIN_COPIES: Final = 3
-"""A mover has its records as it has read them, as bodies, and joined for their new batch."""
+"""A mover holds uncompressed records three times: as it has read them, as bodies, and joined for their new batch."""
 _SENT_COPIES: Final = 6
-"""A new batch is copied on its way to a log: for its producer id, into a request, and out of it."""
+"""How many copies of a new batch to allow for on its way to a log.
+
+It is copied when it gets its producer id, when it is put into a request, and when it is taken out again.
+"""
 _RECORD_START: Final = b"\0\0"
-"""No attributes, and a timestamp delta of 0."""
+"""The first bytes of a record after its length: no attributes, and a timestamp delta of 0."""
 
 
 def level_for(left_ms: int, level_count: int = LEVELS) -> int:
-    """Returns the longest level that fits the time left, and at least the first."""
+    """Returns the level with the longest wait that fits into the time left, or the first level if none fits."""
     return max(0, min(bisect_right(WAITS_MS, left_ms), level_count) - 1)
 
 
 def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
     """Returns how long a batch has yet to wait.
 
-    One that was stamped by a faster clock does not wait: it would block others.
+    A batch whose timestamp is in the future was written by a broker with a faster clock. It does not wait, because it
+    would block the batches behind it.
     """
     if appended_ms > now_ms:
         return 0
@@ -62,28 +70,30 @@ def memory_to_move(stored_bytes: int, uncompressed_bytes: int) -> int:
 
 
 class Source(NamedTuple):
-    """What moved records keep of the batch that they come from."""
+    """The properties of a batch that still matter when its records are moved."""
 
     attributes: int
-    ratio: int  # by which their compression has shrunk them
+    ratio: int  # the factor by which compression has shrunk the records
 
     @classmethod
     def of(cls, header: RecordBatchHeader, uncompressed_bytes: int) -> Source:
         attributes = header.attributes & (RETRY_FLAG | COMPRESSION_MASK)
         if attributes & RETRY_FLAG:
-            return cls(attributes, 1)  # share groups decompress such batches on the event loop, so they stay small
+            # These records count with their uncompressed size. That keeps their batches small, which matters because
+            # share groups decompress them on the event loop.
+            return cls(attributes, 1)
         return cls(attributes, max(1, min(uncompressed_bytes // header.size_bytes, _RATIO_MAX)))
 
 
 class Destination(NamedTuple):
     """Where a batch of moved records goes."""
 
-    partition: int  # of the topic, or the level of the ladder
-    attributes: int  # the codec and the `RETRY_FLAG` of the batch that they come from
+    partition: int  # a partition of the topic, or a level of the ladder
+    attributes: int  # the codec and the `RETRY_FLAG` of the records' original batch
 
 
 class Step:
-    """The records that are moved together, by their destinations."""
+    """The records that are moved together, grouped by their destinations."""
 
     def __init__(self, now_ms: int, level_count: int, partition_count: int, keyless_partition: int) -> None:
         """Begins an empty step. `now_ms` must not be later than the true time."""
@@ -121,7 +131,7 @@ class Step:
 
 
 def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes:
-    """Encodes a record that is due at this time, whatever its headers have said before."""
+    """Returns the body of a record that is due at `due_ms`. Any earlier due time in its headers is replaced."""
     kept = [(name, content) for name, content in headers if name != DELIVER_AFTER]
     kept.append((DELIVER_AFTER, b"%d" % due_ms))
     encoded = b"".join(sized(name.encode()) + sized(content) for name, content in kept)

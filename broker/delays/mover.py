@@ -1,10 +1,11 @@
 """Moves the records of one partition of an inbox or a ladder, at its leader (rules D1 to D4).
 
-A step reads committed records that have waited, appends them where `ladder.py` says, and deletes them here once their
-copies are on a disk. So the log start is the only state. In these topics it survives a kill, and a step ends only when
-all in-sync replicas have it.
+A mover works in steps. Each step reads committed records whose wait is over, and appends them where `ladder.py` says.
+Once the copies are on a disk, it deletes the originals. So the mover's only state is the log start offset. In these
+topics, that offset survives a kill, and a step ends only when all in-sync replicas have the new offset.
 
-A step goes on if the leadership moves: its deletion is sent to the new leader, which waits a moment before it begins.
+If the leadership moves, the current step continues and sends its deletion to the new leader. The new leader's mover
+waits a moment before it begins, so that it does not move the same records again.
 """
 
 from __future__ import annotations
@@ -43,23 +44,35 @@ from .ladder import RETRY_FLAG, STEP_BYTES, Source, Step, batch_of, level_for, m
 logger = logging.getLogger(__name__)
 
 HAND_OVER_MS: Final = 2_000
-"""How long a new leader leaves to the last step of its predecessor."""
+"""How long a new leader waits for the previous leader to finish its last step."""
 PAUSE_MS: Final = 200
 """The time between two steps that are not full, so that records which trickle in are moved together."""
 RETRY_MS: Final = 1_000
 REFUSED_WAIT_MS: Final = 16_000
 """A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
 MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
-"""For the records that all movers hold, and their copies. They do not say who wrote them, so each topic has a share."""
+"""The memory for the records that all movers hold, including their copies.
+
+Records do not say which user wrote them, so the memory is shared out by topic.
+"""
 _MEMORY_BYTES_MIN: Final = DECOMPRESSED_BYTES_MAX * 3 // 2
-"""A compressed batch counts as the largest one until it is expanded, and must fit beside a few small steps."""
+"""Until it is decompressed, a batch counts with the largest allowed size. That must fit beside a few small steps."""
 _MOVER_SHARE_MAX: Final = 0.75
-"""A batch that needs more of the memory counts as this much. It can then still move, and does not block small ones."""
+"""The largest part of the memory that one mover reserves.
+
+A batch that needs more counts as only this much, so that it can still be moved and does not block small batches.
+"""
 _GZIP: Final = COMPRESSION_NAMES.index("gzip")
 _EXPANDED_BYTES_PER_SECOND: Final = 32 * 1024 * 1024
-"""The top speed of all movers for compressed records. A few kilobytes could otherwise keep the event loop busy."""
+"""Limits how fast all movers together process decompressed data.
+
+Without it, a few kilobytes of highly compressed records could keep the event loop busy.
+"""
 _SLEEP_MS_MAX: Final = 60_000
-"""Timers do not follow the wall clock, and stand still while a machine is suspended."""
+"""A mover checks the time at least this often.
+
+Timers do not follow changes of the wall clock, and stand still while a machine is suspended.
+"""
 _TIMEOUT_MS: Final = 10_000
 _REFUSALS: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
 
@@ -78,7 +91,8 @@ class MoverHost:
         self._short_of_memory: dict[Mover, None] = {}
         self._codec = codec_lock()
         self._pacing = asyncio.Lock()
-        # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
+        # A test cluster replaces these two functions. `skipped_ms` returns how far a test has advanced the time for the
+        # records below an offset.
         self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
         self.is_paused: Callable[[], bool] = lambda: False
 
@@ -103,10 +117,14 @@ class MoverHost:
                 await asyncio.sleep(expanded_bytes / _EXPANDED_BYTES_PER_SECOND)
 
     def reserve(self, mover: Mover, size_bytes: int) -> bool:
-        """Changes a mover's memory to this size. If that returns False, the mover is woken when some is free."""
+        """Sets a mover's reserved memory to this size.
+
+        Returns False if there is not enough. The mover is then woken when memory is freed.
+        """
         topic = target_name(mover.topic)
         held_bytes = self.memory.amount_of(mover)
-        self.memory.release(mover)  # only a topic that holds nothing may exceed its share for a large batch
+        # Release first, because a large batch may exceed its topic's share only if the topic holds nothing else.
+        self.memory.release(mover)
         is_admitted = size_bytes <= held_bytes or self.memory.admits(topic, size_bytes)
         self.memory.set(mover, topic, size_bytes if is_admitted else held_bytes)
         if not is_admitted:
@@ -115,7 +133,7 @@ class MoverHost:
         return is_admitted
 
     def release(self, mover: Mover) -> None:
-        """Frees a mover's memory, and wakes those that wait for some, in their order."""
+        """Frees a mover's memory, and wakes the movers that wait for memory, starting with the one that asked first."""
         if self.memory.amount_of(mover):
             self.memory.release(mover)
             for waiting in self._short_of_memory:
@@ -133,7 +151,7 @@ class Mover:
         self._woken = asyncio.Event()
         self._watch: WaitingFetch | None = None
         self._step_count = 0
-        self._known_size: dict[int, int] = {}  # of the last batch without its compression, by its base offset
+        self._known_size: dict[int, int] = {}  # the last batch's uncompressed size, by its base offset
         self._refusal = ""
         self._refusal_ends_ms = 0
         self.topic: Final = topic
@@ -145,7 +163,7 @@ class Mover:
 
     @property
     def is_stuck(self) -> bool:
-        """True if nothing moves, and not only some records are refused."""
+        """True if a problem stops all records. It is False if the topic only refuses some of them."""
         return self.problem not in ("", self._refusal)
 
     @property
@@ -176,7 +194,10 @@ class Mover:
             self._show("")
 
     async def _move(self) -> int | None:
-        """Moves what one read finds. Returns the time until the next one, or None if the log will wake the mover."""
+        """Reads the log once, and moves the records whose wait is over.
+
+        Returns the milliseconds until the next read, or None if there is nothing to read. The log then wakes the mover.
+        """
         leading = self._host.partitions.leading(self.topic, self.name.topic_id, self.name.partition, None)
         if isinstance(leading, ErrorCode):
             return RETRY_MS  # the leadership is moving, or the log has failed and has reported that
@@ -255,7 +276,7 @@ class Mover:
         def needed_for(size_bytes: int) -> int:
             return min(memory_to_move(len(data), step.memory_bytes + size_bytes), bytes_max)
 
-        # Nothing says how large a compressed batch is before it has been decompressed.
+        # The real size of a compressed batch is not known until it has been decompressed.
         size_bytes = self._known_size.get(header.base_offset) if header.compression else header.size_bytes
         expected_bytes = held_bytes + DECOMPRESSED_BYTES_MAX if size_bytes is None else needed_for(size_bytes)
         if not host.reserve(self, expected_bytes):
@@ -277,7 +298,10 @@ class Mover:
         )
 
     async def _finish(self, route: Route, step: Step, end_offset: int, last: RecordBatchHeader) -> None:
-        """Appends the step's records, and deletes them here. `last` is the batch in which they end."""
+        """Appends the step's records to their destinations, and then deletes the originals.
+
+        `last` is the batch with the step's last record.
+        """
         if step.due:
             self._step_count += 1
         writes = []
@@ -305,7 +329,10 @@ class Mover:
     async def _write(
         self, route: Route, number: int, attributes: int, bodies: Sequence[Buffer], *, is_due: bool
     ) -> None:
-        """Appends to a partition of the topic, or to a level. It tries for as long as the step makes sense."""
+        """Appends records to a partition of the topic, or to a level of the ladder.
+
+        It retries until it succeeds, or until `_pause_or_raise` abandons the step.
+        """
         while True:
             try:
                 return await self._append(route, number, attributes, bodies, is_due=is_due)
@@ -345,9 +372,10 @@ class Mover:
         await self._host.forwarder.append(destination, batch, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:
-        """Waits before the next attempt.
+        """Reports a problem, and waits before the next attempt.
 
-        :raises KafkaError: the step is given up. Whoever leads next repeats it.
+        :raises KafkaError: the mover must stop or its topics have changed, so the step is abandoned. Its records stay
+            in the log, and are moved again.
         """
         self._show(problem)
         if not self.is_wanted or route_of(self._host.image(), self.topic) != route:
@@ -368,7 +396,7 @@ class Mover:
 
 
 def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:
-    """Returns the wanted partition if it takes records now, or else another one that does."""
+    """Returns the wanted partition if it accepts writes now, or else another one that does."""
     config = image.topic_config(topic.name)
     working = []
     for partition in topic.partitions:

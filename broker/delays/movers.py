@@ -1,4 +1,4 @@
-"""Keeps a mover for each partition of an inbox or a ladder that this broker leads. It checks no permissions."""
+"""Runs a mover for each partition of an inbox or a ladder that this broker leads. Movers check no permissions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from .mover import HAND_OVER_MS, Mover, MoverHost
 logger = logging.getLogger(__name__)
 
 _WAIT_MS: Final = 5_000
-"""How long a deletion waits for the followers, and a planned stop for the steps."""
+"""How long a deletion waits for the followers, and how long a planned stop waits for the movers' current steps."""
 
 
 class Movers(MoverHost):
@@ -102,7 +102,11 @@ class Movers(MoverHost):
             del self._tasks[mover]
 
     async def stop(self, *, finishes_steps: bool) -> None:
-        """Stops all movers. Call it while this broker still leads, because a step that is cut short is repeated."""
+        """Stops all movers.
+
+        Call it while this broker still leads their partitions, so that they can finish their steps. The next leader
+        repeats an unfinished step, which can deliver records twice.
+        """
         self._is_stopped = True
         for mover in self.all:
             mover.is_wanted = False
@@ -120,7 +124,7 @@ class Movers(MoverHost):
         return self._backlogs[inbox]
 
     def _admit_retry(self, topic: str, size_bytes: int) -> bool:
-        # A broker that shuts down still serves its workers, but must begin no measurement.
+        # A broker that is shutting down still serves its workers, but must not start to measure a backlog.
         return self._is_stopped or self._ensure_backlog(topic + INBOX_SUFFIX).admit_retry(size_bytes)
 
     def _inbox_refusal(self, inbox: str) -> str:
@@ -135,7 +139,7 @@ class Movers(MoverHost):
         return ForwardedResponse(waiting_bytes=waiting_bytes(partition.log))
 
     async def _delete_moved(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
-        """Ends a step of this leader or of an earlier one."""
+        """Deletes the records that a step has moved. The step may belong to this leader or to an earlier one."""
         asked = request.moved.partition
         end_offset = request.moved.end_offset
         leading = self.partitions.leading(asked.topic, TopicId(bytes=asked.topic_id), asked.partition, None)
@@ -145,9 +149,11 @@ class Movers(MoverHost):
         log = partition.log
         is_here = end_offset <= log.log_end_offset
         if not is_here or log.epoch_cache.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
-            end_offset = log.log_start_offset  # they are deleted already, or an unclean election has replaced them
+            # Delete nothing: the records are deleted already, or an unclean election has replaced them.
+            end_offset = log.log_start_offset
         deletion = RecordDeletion(TopicPartition(asked.topic, asked.partition), end_offset)
         (outcome,) = await self._replicas.delete_records([deletion], _WAIT_MS)
-        if outcome.error:  # even an offset out of range is temporary: the high watermark of a new leader lags
+        # Even OFFSET_OUT_OF_RANGE is temporary here, because the high watermark of a new leader lags.
+        if outcome.error:
             raise LeaderNotAvailableError(f"the in-sync replicas have not all followed ({outcome.error.name})")
         return ForwardedResponse()

@@ -1,11 +1,11 @@
-"""The claims of members to records that an earlier leader has delivered to them (rule S10).
+"""Lets members keep the records that an earlier leader has delivered to them, by claiming them (rule S10).
 
-Locks are not stored, so a new leader learns from the members which records they are working on. It waits for a lease
-before it delivers anything, and grants the claims that have arrived by then first. A later claim is granted too, if its
-record is still available.
+Locks are not stored, so a new leader learns from the members which records they are working on. It delivers nothing
+until the old leader's lease has ended, and first grants the claims that have arrived by then. A later claim is granted
+too, if its record is still available.
 
-A claim may be stale or forged. So it gets no more than a fetch could: a record that may be read and is available, with
-the delivery count that this leader has computed, within the limit of locks.
+A claim may be stale or forged. So it can get no more than a fetch could: the record must be readable and available, the
+delivery count must be the one that this leader has computed, and the limit of locks applies.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 
 class Claimant(Protocol):
-    """A member, as far as its claims are concerned."""
+    """The part of a member that `Claims` needs."""
 
-    held: int  # the number of its locks in this partition
+    held: int  # the number of records that it holds in all partitions of this broker
 
     @property
     def member_id(self) -> str: ...
@@ -43,13 +43,15 @@ class Claims:
         self._partition = partition
         self._reader = reader
         self._undecided: dict[Claimant, dict[int, Claim]] = {}  # by offset
-        self._blocked_at: tuple[int, int] | None = None  # the ends of the state and the reader, while all claims wait
+        # Set while all claims wait for records to become readable: the end offsets of the state and of the reader.
+        # Nothing can be decided until one of them changes.
+        self._blocked_at: tuple[int, int] | None = None
 
     def __bool__(self) -> bool:
         return bool(self._undecided)
 
     def set(self, member: Claimant, claims: Iterable[Claim]) -> None:
-        """Replaces the member's undecided claims. No member can hold more records than the partition has locks."""
+        """Replaces the member's undecided claims. Claims beyond the partition's limit of locks are ignored."""
         count_max = self._context.settings(self._group_id).share_partition_max_record_locks
         self._undecided[member] = {claim.offset: claim for claim in islice(claims, count_max)}
         self._blocked_at = None
@@ -91,19 +93,20 @@ class Claims:
         return not unread_offsets or not self._read_on(core, max(unread_offsets) + 1)
 
     def is_for_lost_record(self, claim: Claim) -> bool:
-        """Returns True if the log has another record at the claim's offset. A deleted one cannot be compared."""
+        """Returns True if the log has a different record at the claim's offset. Returns False if it was deleted."""
         epoch = self._partition.log.epoch_cache.epoch_for_offset(claim.offset)
         return epoch is not None and epoch != claim.batch_epoch
 
     def _is_in_log(self, claim: Claim) -> bool:
-        """Returns False also if an unclean election has given the offset to another record."""
+        """Returns True if the log has the claimed record, and no unclean election has replaced it with another one."""
         log = self._partition.log
         return claim.offset < log.log_end_offset and log.epoch_cache.epoch_for_offset(claim.offset) == claim.batch_epoch
 
     def _read_on(self, core: SharePartition, end_offset: int) -> bool:
         """Reads records that the state does not know yet, and returns True if there were any.
 
-        Only the log shows which offsets have no job for this group, and how often a copy from the ladder has failed.
+        The log must be read, because only it shows which offsets have no job for this group, and how many attempts a
+        retry copy from the ladder has already had.
         """
         offset = core.end_offset
         read = self._reader.read(offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True)

@@ -1,7 +1,7 @@
-"""Moves the released jobs of one share partition into the ladder, where they wait out their pauses (rule D5).
+"""Moves the released jobs of one share partition into the ladder, where they wait until they are due (rule D5).
 
-A job becomes final here only after its copy is committed. Until then it is stored like any other job that pauses, so a
-new leader delivers it again. A job that cannot be copied spends its pause in this leader's memory.
+The original job becomes final only after its copy is committed. Until then it is stored like any other paused job, so a
+new leader delivers it again. A job that cannot be copied waits in this leader's memory instead.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ logger = logging.getLogger(__name__)
 RETRY_SECONDS: Final = 1.0
 _TIMEOUT_MS: Final = 5_000
 _FRAME_BYTES: Final = 100
-"""More than the header of a batch and the beginning of its only record."""
+"""An upper bound for the bytes that a batch with a single record adds to that record's body."""
 
 
 class _Retry(NamedTuple):
-    """What the copy of a job must carry."""
+    """The state that is written into the copy of a job."""
 
     attempts: int
     due_ms: int  # wall time
@@ -64,7 +64,7 @@ class Postponer:
         self._on_problem = on_problem
         self._timeout_ms = int(_TIMEOUT_MS * context.timeout_factor)
         self.task: asyncio.Task[None] | None = None
-        # The acknowledgements that wait for the next attempt, with the offsets for which they name a delay.
+        # Acknowledgements whose response waits for the next attempt to copy, each with the offsets that it delays.
         self.waiting: list[tuple[asyncio.Future[ErrorCode], list[int]]] = []
         self.problem = ""
 
@@ -100,7 +100,8 @@ class Postponer:
     async def _copy_all(self, core: SharePartition, errors: dict[int, ErrorCode]) -> str:
         """Tries once to copy the postponed jobs.
 
-        Notes an error for each offset that is not copied, and returns why some must be tried again.
+        Adds an entry to `errors` for each offset that is not copied. Returns the reason why some jobs must be tried
+        again, or "" if none must.
         """
         clock = self._context.clock
         levels: defaultdict[int, dict[int, _Retry]] = defaultdict(dict)  # by level, and then by offset
@@ -114,14 +115,14 @@ class Postponer:
                 retry = _Retry(status.delivery_count, wall_ms + left_ms)
                 levels[level_for(left_ms)].update(dict.fromkeys(range(first, last + 1), retry))
         problems = await asyncio.gather(*(self._copy(core, level, jobs, errors) for level, jobs in levels.items()))
-        return max(problems, default="")  # any one that is not empty
+        return max(problems, default="")  # picks any problem that is not empty
 
     async def _copy(
         self, core: SharePartition, level: int, jobs: dict[int, _Retry], errors: dict[int, ErrorCode]
     ) -> str:
-        """Copies jobs into one level of the ladder. Returns why that has failed, or "".
+        """Copies jobs into one level of the ladder. Returns the reason for a failure, or "" on success.
 
-        `jobs` has the attempts and the due time for each offset, ascending.
+        `jobs` has the attempts and the due time for each offset, in ascending order of offsets.
         """
         context = self._context
         partition = self._partition

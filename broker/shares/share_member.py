@@ -1,4 +1,4 @@
-"""One member of a share group at the broker that leads its partitions: it takes records, waits, and acknowledges."""
+"""A member of a share group, as the leader of its partitions sees it. It acquires and acknowledges records."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ if TYPE_CHECKING:
     from .context import ShareContext
 
 LATE_MS: Final = 1_000
-"""A member whose acknowledgement waits for longer is excused, until as long after the response."""
+"""If the broker takes longer than this to respond to an acknowledgement, the member is not blamed for being silent.
+
+That lasts until this long after the response. See `ShareMember.is_excused`.
+"""
 _ATTACHED_AT_ONCE: Final = 8
 
 
 class Gateway(Protocol):
-    """The way to a member whose requests another broker passes on."""
+    """The link to a member whose requests are forwarded by another broker."""
 
     def is_reachable(self) -> bool: ...
 
@@ -62,21 +65,24 @@ class ShareMember:
         self._leadership_error = leadership_error
         self._unregister = unregister
         self._wanted: dict[TopicIdPartition, None] = {}
-        self._attached: dict[TopicIdPartition, LedPartition] = {}  # also those in which it only holds records
-        self._early_claims: dict[TopicIdPartition, tuple[int, Sequence[Claim]]] = {}  # with their leader epochs
-        self._first = 0  # the place among its partitions at which the next response begins
+        # This includes partitions from which the member no longer fetches, but in which it still holds records.
+        self._attached: dict[TopicIdPartition, LedPartition] = {}
+        # Claims that arrived before this broker became the leader, each with the leader epoch that it waits for.
+        self._early_claims: dict[TopicIdPartition, tuple[int, Sequence[Claim]]] = {}
+        self._first = 0  # the index of the partition with which the next response begins
         self._reported: dict[TopicIdPartition, ErrorCode] = {}  # the errors in its last response
         self._wait: Wait | None = None
         self._active_ms = context.clock.monotonic_ms()
-        self._acknowledging: list[int] = []  # when the calls began that wait for a write
+        self._acknowledging: list[int] = []  # the start times of acknowledgements that wait to be stored
         self._excused_until_ms = 0
         self._idle_timer: asyncio.TimerHandle | None = None
         self._on_close: Callable[[], None] | None = None
         self.group_id: Final = group_id
         self.member_id: Final = member_id
-        self.held, self.load = 0, 0.0  # as in `Demand`: after its last look for records, and before it
+        # See `Demand`. `held` includes the records of the member's latest fetch, and `load` does not.
+        self.held, self.load = 0, 0.0
         self.is_closed = False
-        self.requester = BROKER  # the listener names the client before it acquires records
+        self.requester = BROKER  # the listener sets this to the client before it acquires records
         self.gateway: Gateway | None = None
         self.on_expired: Callable[[str, int], None] = lambda topic, lock_ms: None
         """Called when locks of this member expire."""
@@ -92,33 +98,35 @@ class ShareMember:
     def is_excused(self) -> bool:
         """Returns True if the cluster may be the reason why the member is silent or has left (rule S9).
 
-        Then its locks do not expire, and closing it costs no attempt.
+        While that is so, its locks do not expire. If it is closed, its deliveries do not count as attempts.
         """
         now_ms = self._context.clock.monotonic_ms()
         is_waiting = now_ms < self._excused_until_ms or now_ms - min(self._acknowledging, default=now_ms) > LATE_MS
         is_reachable = self.gateway is None or self.gateway.is_reachable()
-        # A broker that was paused is out of touch with the controllers until after it has read what members have sent.
+        # `in_touch` covers a pause of this broker. The broker regains contact with the controllers only after it has
+        # read the requests that members sent during the pause.
         return is_waiting or not is_reachable or not self._context.replicas.in_touch()
 
     def has_passed(self, name: TopicIdPartition, offset: int) -> bool:
-        """Returns True if the offset is below the start offset.
+        """Returns True if the offset is below the start offset of the share partition.
 
-        Kafka's protocol confirms any acknowledgement there, whoever held the record.
+        Kafka's protocol confirms any acknowledgement of such an offset, even if another member held the record.
         """
         led = self._attached.get(name)
         return led is not None and led.state.core is not None and offset < led.state.core.start_offset
 
     def is_stale(self, name: TopicIdPartition, claim: Claim) -> bool:
-        """Returns True if the state shows that the claim's attempt is over, or the log has another record there."""
+        """Returns True if the claimed attempt is known to be over, or the log has a different record at its offset."""
         led = self._attached.get(name)
         if led is None or led.state.core is None:
             return False
         return not led.state.core.is_running(claim) or led.claims.is_for_lost_record(claim)
 
     def may_have_moved(self, name: TopicIdPartition) -> bool:
-        """Returns True if the state was dropped, and a later leader may be the reason. It begins a load, to find out.
+        """Returns True if the partition's state was dropped, possibly because the partition has a new leader.
 
-        The coordinator fences a leader before the metadata tell it of its successor.
+        The coordinator can fence this broker before the metadata name the new leader. So this call starts to load the
+        state again, which shows whether that has happened.
         """
         led = self._attached.get(name)
         if led is None or led.state.core is not None:
@@ -127,7 +135,10 @@ class ShareMember:
         return led.state.error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
-        """Changes the partitions to fetch from. The member's records in a removed partition lose no attempt."""
+        """Changes the partitions to fetch from.
+
+        The member's records in a removed partition are returned, and their deliveries do not count as attempts.
+        """
         if self.is_closed:
             return
         self._wanted.update(dict.fromkeys(added))
@@ -139,7 +150,7 @@ class ShareMember:
         self.retry()
 
     def stop_fetching(self, partitions: Iterable[TopicIdPartition]) -> None:
-        """Fetches no more from partitions that have another leader, although this broker may not know that yet.
+        """Stops fetching from partitions that have another leader, although this broker may not know that yet.
 
         The member keeps its records. If they were returned, this broker could deliver them a second time.
         """
@@ -180,7 +191,7 @@ class ShareMember:
     async def acquire_from(self, partitions: Collection[TopicIdPartition], limits: FetchLimits) -> list[Acquisition]:
         """Acquires records like `acquire`, but only from these partitions.
 
-        It keeps the records that it holds in others.
+        The member keeps the records that it holds in other partitions.
         """
         self.end_wait()
         await self._attach_in_steps([name for name in partitions if name not in self._wanted])
@@ -192,7 +203,10 @@ class ShareMember:
         return await self.acquire(limits)
 
     async def _attach_in_steps(self, names: Sequence[TopicIdPartition]) -> None:
-        """Lets other clients be served in between, because each new partition costs a request to the coordinator."""
+        """Attaches the member to new partitions, a few at a time.
+
+        Each one costs a request to the coordinator, so other clients are served in between.
+        """
         for count, name in enumerate(names, start=1):
             if self.is_closed:
                 return
@@ -205,8 +219,8 @@ class ShareMember:
     async def acquire(self, limits: FetchLimits) -> list[Acquisition]:
         """Returns the partitions that have records or an error, or an empty list if the wait ends first.
 
-        If the call is cancelled, no record stays acquired. An error that the previous response already had does not
-        end the wait, because the client would spin.
+        If the call is cancelled, no record stays acquired. An error that was already in the previous response does not
+        end the wait, because the client would otherwise fetch in a tight loop.
         """
         self.end_wait()
         if self.is_closed:
@@ -290,7 +304,10 @@ class ShareMember:
         return acquisitions + [Acquisition(name, error) for name, error in errors.items()]
 
     def _fill(self, builder: ShareFetchBuilder, partitions: Sequence[LedPartition]) -> list[Acquisition]:
-        """Takes from the partitions round-robin: the next response starts after the first partition of this one."""
+        """Acquires records from the partitions in turn.
+
+        The next response starts after the first partition that has records in this one.
+        """
         acquisitions = []
         first = self._first
         count = len(partitions)
@@ -338,13 +355,15 @@ class ShareMember:
     async def acknowledge(
         self, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
     ) -> dict[TopicIdPartition, ErrorCode]:
-        """Applies each partition's acknowledgements atomically, and returns NONE for it once the result is stored.
+        """Applies each partition's acknowledgements atomically, and returns an error code for each partition.
 
-        After REQUEST_TIMED_OUT they have been applied, and may still be stored later.
+        NONE means that the result is stored. REQUEST_TIMED_OUT means that it was applied, and may still be stored
+        later.
         """
         self._active_ms = began_ms = self._context.clock.monotonic_ms()
         outcomes = {name: self._acknowledge(name, ranges) for name, ranges in acknowledgements.items()}
-        if all(len(led.members) == 1 for led in self._attached.values()):  # no other member could share the write
+        # A lone member's write begins at once, because there are no other members' changes to batch it with.
+        if all(len(led.members) == 1 for led in self._attached.values()):
             self._context.writer.begin(self.group_id)
         self._acknowledging.append(began_ms)
         try:
@@ -380,7 +399,10 @@ class ShareMember:
             self.close()
 
     def close_in_order(self) -> None:
-        """Closes the member at its own request; see `close`. Its records come back together, as after a release."""
+        """Closes the member at its own request.
+
+        Unlike `close`, it treats the member's records as released, so they are not suspected of having crashed it.
+        """
         self.end_wait()
         for led in self._attached.values():
             if led.state.core is not None:
@@ -388,7 +410,10 @@ class ShareMember:
         self.close()
 
     def close(self, *, by_broker: bool = False) -> None:
-        """Releases all records of the member at once. They lose no attempt if the broker has ended the session."""
+        """Closes the member, and releases all its records at once.
+
+        Their deliveries do not count as attempts if the broker has ended the session, or if `is_excused` is true.
+        """
         if self.is_closed:
             return
         self.end_wait()

@@ -1,21 +1,26 @@
 """The state machine of a share partition, which is one partition as one share group reads it (KIP-932). Pure.
 
 | from      | to        | when                                                                           |
-| AVAILABLE | ACQUIRED  | a member takes it; its delivery count rises                                    |
+| AVAILABLE | ACQUIRED  | a member fetches the record; its delivery count rises                          |
 | AVAILABLE | ACQUIRED  | a member claims it, because an earlier leader has delivered it to that member  |
-| AVAILABLE | final     | the log has no record for the group there                                      |
+| AVAILABLE | final     | the log has no record for the group at this offset                             |
 | AVAILABLE | final     | it was released with a pause, and its copy is in the ladder                    |
-| ACQUIRED  | final     | accepted, or a gap                                                             |
-| ACQUIRED  | AVAILABLE | released, its lock has ended or its member has gone; returned: the count falls |
-| ACQUIRED  | ARCHIVING | rejected, or as above at the last attempt; final if there are no dead letters  |
+| ACQUIRED  | final     | the member accepts it, or reports that the offset has no record                |
+| ACQUIRED  | AVAILABLE | the member releases it, its lock expires, or the member leaves                 |
+| ACQUIRED  | AVAILABLE | the member returns it without working on it; its delivery count falls          |
+| ACQUIRED  | ARCHIVING | the member rejects it, or its last attempt fails                               |
+| ACQUIRED  | final     | the same, if the group has no dead-letter topic                                |
 | ARCHIVING | final     | its dead letter is written                                                     |
 
-Kafka takes a change back if its write fails. But such a write may have been stored all the same, so here a change
-stays, and the write is repeated until it succeeds or the whole state is dropped. Nothing follows from a change before
-it is stored: the member gets no response, a released record is not delivered again, and no dead letter is written.
+A final record is never delivered again. The ladder is the topic in which delayed records wait. `isolation.py` explains
+weights and suspects.
 
-After any call, the owner writes `next_write()` unless a write is in flight, calls `expire` at `next_deadline_ms`, and
-lets waiting members try again.
+Kafka rolls a change back if its write fails. But such a write may have been stored all the same, so Klamm keeps the
+change, and repeats the write until it succeeds or the whole state is dropped. A change has no effect until it is
+stored: the member gets no response, a released record is not delivered again, and no dead letter is written.
+
+After any call, the owner must do three things: store `next_write()` unless a write is in flight, schedule `expire` for
+`next_deadline_ms`, and let waiting members try again.
 """
 
 from __future__ import annotations
@@ -42,13 +47,19 @@ from .state_updates import UpdateChooser
 from .stored_state import RecordState, Snapshot, StateRange
 
 _SHOWN_ATTEMPTS_MAX: Final = 100
-"""`Progress` counts higher delivery counts as this one. A reset can store any count, and each needs a list entry."""
+"""`Progress` reports higher delivery counts as this one. A reset can store any count, and each needs a list entry."""
 UNFINISHED_MAX: Final = 10_000
-"""No new record is delivered while this many are acquired, wait for another attempt or wait for their dead letters. It
-bounds the memory and the snapshot: at most one run for each of them, and one between two.
+"""No new record is delivered while this many are acquired, or are waiting for another attempt or for their dead
+letters.
+
+This bounds the memory and the snapshot, which need at most one run for each such record and one for each gap between
+two of them.
 """
 LADDER_PAUSE_MS_MIN: Final = 1_000
-"""Shorter pauses are spent in memory. They outlast a change of leader too, because the new one waits for a lease."""
+"""A record with a shorter pause waits in memory, and is not copied to the ladder.
+
+Such a pause is kept even if the leader changes, because the new leader first waits for the old one's lease to end.
+"""
 REASON_LENGTH_MAX: Final = 1_000
 REJECTED: Final = "Offset rejected by client."
 EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
@@ -60,29 +71,30 @@ _ARCHIVING: Final = RecordState.ARCHIVING
 
 
 class SharePartition:
-    """The state machine. Times are monotonic milliseconds."""
+    """Tracks the delivery of one partition's records to one share group. Times are monotonic milliseconds."""
 
     def __init__(self, snapshot: Snapshot, rules: DeliveryRules) -> None:
         self.sequence = 0  # counts the changes that must be stored
         self.stored_sequence = 0
-        self.next_deadline_ms: int | None = None  # no lock or pause ends earlier; None: there is none
-        self.dropped = 0  # records that were archived without a dead letter; the caller reports them, and resets it
+        self.next_deadline_ms: int | None = None  # no lock or pause ends before this; None if none is running
+        # The number of records that were archived without a dead letter. The caller reports it and resets it.
+        self.dropped = 0
         self.deleted = snapshot.deleted
         self._records = RecordRuns(snapshot)
         self._updates = UpdateChooser()
         self._log_start_offset = 0
-        self._was_weighted = False  # the last records that were acquired
+        self._was_weighted = False  # whether the most recently acquired records had a weight
         self.rules = DeliveryRules(delivery_count_limit=0)
         self.configure(rules)
 
     @property
     def start_offset(self) -> int:
-        """Every record below it is final, though this may not be stored yet."""
+        """The offset below which every record is final. That may not be stored yet."""
         return self._records.start_offset
 
     @property
     def end_offset(self) -> int:
-        """The state knows nothing of the records from this offset on."""
+        """The first offset that the state does not track yet."""
         return self._records.end_offset
 
     @property
@@ -96,7 +108,7 @@ class SharePartition:
         return self._records.postponed
 
     def configure(self, rules: DeliveryRules) -> None:
-        """Follows changed settings. Running locks and pauses keep their length."""
+        """Applies changed settings. Locks and pauses that are already running keep their length."""
         limit = rules.delivery_count_limit
         old_limit = self.rules.delivery_count_limit
         self.rules = rules
@@ -114,14 +126,14 @@ class SharePartition:
     def has_acquired_all(self, end_offset: int) -> bool:
         """Returns True if no record below this offset is available.
 
-        It is quick, and a fetch asks each of its partitions.
+        This must be fast, because a fetch calls it for each of its partitions.
         """
         return self._records.end_offset >= end_offset and not self._records.counts[_AVAILABLE]
 
     def next_offset(self, demand: Demand, end_offset: int, now_ms: int) -> int | None:
-        """Returns where to read the log, which ends at `end_offset`, for this member.
+        """Returns the offset from which to read the log for this member, or None if it can get no record now.
 
-        None if it can get nothing now.
+        `end_offset` is the end of the part of the log that members may read.
         """
         records = self._records
         if records.counts[_ACQUIRED] >= self.rules.max_record_locks:
@@ -134,7 +146,7 @@ class SharePartition:
         return None
 
     def acquire(self, demand: Demand, log: LogSlice, now_ms: int) -> list[AcquiredRange]:
-        """Acquires records from a read that began at `next_offset`. If it acquires none, ask `next_offset` again."""
+        """Acquires records from a read that began at `next_offset`. If none is acquired, call `next_offset` again."""
         self._skip_gaps(log)
         offset = self.next_offset(demand, log.end_offset, now_ms)
         if offset is None or offset < log.start_offset or demand.max_records < 1:
@@ -149,14 +161,16 @@ class SharePartition:
             if ranges and ranges[-1][1:] == (first_offset - 1, count):
                 first_offset = ranges.pop().first_offset
             ranges.append(AcquiredRange(first_offset, last_offset, count))
-        self._skip_gaps(log)  # those between the acquired records, and right after them
+        self._skip_gaps(log)  # the gaps between the acquired records, and right after them
         self._wake_at(due_ms)
         return ranges
 
     def adopt(self, first_offset: int, last_offset: int, read: Callable[[], Sequence[tuple[int, int | None]]]) -> bool:
-        """Takes up a batch of copies from the ladder, unless it is known. False if it must wait, for lack of room.
+        """Starts to track a batch of retry copies that came back from the ladder, unless it is tracked already.
 
-        `read` returns their offsets, each with the attempts so far, or with None if it is for another group.
+        Returns False if the batch must wait, because `UNFINISHED_MAX` is reached.
+
+        `read` returns the offset of each copy with its attempts so far, or with None if the copy is for another group.
         """
         known_offset = self._records.end_offset
         limit = self.rules.delivery_count_limit
@@ -173,7 +187,7 @@ class SharePartition:
         return True
 
     def take_in(self, log: LogSlice, end_offset: int) -> None:
-        """Learns which offsets of a read have records, up to `end_offset`, so that they can be claimed."""
+        """Starts to track the records of a read, up to `end_offset`, so that members can claim them."""
         end_offset = min(end_offset, log.end_offset, self.end_offset_max)
         if end_offset > self._records.end_offset:
             self._records.set(self._records.end_offset, end_offset - 1, UNDELIVERED)
@@ -182,7 +196,8 @@ class SharePartition:
     def claim(self, member_id: str, claim: Claim, now_ms: int) -> bool:
         """Locks a record for the member that got it from an earlier leader. Returns False if the claim is refused.
 
-        A delivery is stored only when it fails. So if the claim is not for the next attempt, its attempt is over.
+        The stored delivery count includes only attempts that have failed. So a valid claim names the attempt after that
+        count, and any other claim is stale.
         """
         records = self._records
         offset = claim.offset
@@ -213,7 +228,7 @@ class SharePartition:
         return UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
 
     def remaining(self, demand: Demand, acquired: Sequence[AcquiredRange]) -> Demand:
-        """Returns the demand once these records, which were just acquired, are in the response."""
+        """Returns what is left of a demand after these newly acquired records were added to the response."""
         runs = [run for first, last, _ in acquired for run in self._records.between(first, last)]
         size = sum(run.size for run in runs)
         weight = sum(run.size * run.status.weight for run in runs)
@@ -253,7 +268,7 @@ class SharePartition:
         return chosen
 
     def _ready(self, is_weighted: bool, offset: int, end_offset: int, now_ms: int) -> Iterator[Run]:
-        """Yields the records of one kind that may be delivered now, in these offsets."""
+        """Yields the records in this range that may be delivered now: those with a weight, or those without."""
         records = self._records
         room = self._room()
         new = () if is_weighted else (Run(records.end_offset, records.end_offset + room - 1, UNDELIVERED),)
@@ -266,7 +281,8 @@ class SharePartition:
     def _fits(self, status: Status, demand: Demand, now_ms: int) -> bool:
         """Returns True if the member may take a record with this status.
 
-        The last attempt of a suspect waits for a member that holds nothing, but busy members must not starve it.
+        For its last attempt, a suspect waits for a member that holds no other record. It waits for at most half of a
+        lock's duration, because all members may always be busy.
         """
         is_last_chance = status.is_suspect and status.delivery_count + 1 >= self.rules.delivery_count_limit
         if is_last_chance and demand.held and now_ms < status.due_ms + self.rules.lock_duration_ms // 2:
@@ -274,9 +290,9 @@ class SharePartition:
         return demand.load + status.weight <= 1
 
     def _skip_gaps(self, log: LogSlice) -> None:
-        """Makes the offsets final that have no record for the group.
+        """Marks offsets as final if the log has no record for the group there.
 
-        Beyond the end offset, only those that follow it.
+        A gap beyond the end offset is skipped only if it begins right at the end offset.
         """
         offset = log.start_offset
         for first_offset, last_offset in (*log.batches, (log.end_offset, log.end_offset)):
@@ -298,10 +314,12 @@ class SharePartition:
     # --- the end of a delivery -------------------------------------------------------------------------------
 
     def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> ErrorCode:
-        """Applies all or none. After NONE, respond once `stored_sequence` has reached what `sequence` is now.
+        """Applies either all of a member's acknowledgements or none of them.
 
-        INVALID_RECORD_STATE: the member does not hold one of the records. INVALID_REQUEST: one was never delivered, or
-        is decided twice. As in Kafka, offsets below the start offset are ignored.
+        If it returns NONE, the caller responds once `stored_sequence` has reached the current `sequence`.
+
+        It returns INVALID_RECORD_STATE if the member does not hold one of the records, and INVALID_REQUEST if a record
+        was never delivered or has two outcomes. As in Kafka, offsets below the start offset are ignored.
         """
         renewals = [ack for ack in acknowledgements if ack.type is AcknowledgeType.RENEW]
         decisions = sorted(ack for ack in acknowledgements if ack.type is not AcknowledgeType.RENEW)
@@ -316,18 +334,20 @@ class SharePartition:
         return ErrorCode.NONE
 
     def release(self, member_id: str, now_ms: int, crashed_with: int = 0) -> None:
-        """Releases the records of a member that has gone, or no longer reads this partition.
+        """Releases the records of a member that has left, or no longer reads this partition.
 
-        Its deliveries count as attempts.
+        These deliveries count as attempts.
 
-        `crashed_with`: how many records it held in all partitions; 0 if it closed its session itself.
+        :param crashed_with: how many records the member held in all partitions, or 0 if it closed its session itself
         """
         for run in self._held_by(member_id):
             self._fail(run, "", now_ms, crashed_with)
 
     def expire(self, now_ms: int, held: Mapping[str, int]) -> int:
-        """Ends the locks and pauses whose time is over. Returns how many records have lost their locks. `held` has how
-        many records the `overdue_members` hold in all partitions."""
+        """Ends the locks and pauses whose time is over, and returns how many records have lost their locks.
+
+        :param held: for each of the `overdue_members`, how many records it holds in all partitions
+        """
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms:
             return 0
         expired = self._records.where(_ACQUIRED, lambda status: status.due_ms <= now_ms)
@@ -372,7 +392,8 @@ class SharePartition:
         elif kind is AcknowledgeType.RETURN:
             self._take_back(run)
         elif kind is AcknowledgeType.RELEASE and delay_ms:
-            # Without a ladder the delay is refused. A short pause keeps a worker that ignores that from spinning.
+            # Without a ladder, the worker is told that the delay was refused. The record still gets a short pause, so
+            # that a worker that ignores the error does not receive it in a tight loop.
             pause_ms = delay_ms if self.rules.has_ladder else min(delay_ms, LADDER_PAUSE_MS_MIN)
             self._take_back(run, now_ms + pause_ms, self._needs_ladder(pause_ms))
             self._wake_at(now_ms + pause_ms)
@@ -406,11 +427,12 @@ class SharePartition:
         if count >= rules.delivery_count_limit:
             self._archive(run, reason)
             return
-        is_first_crash = crashed_with > 0 and not run.status.is_suspect  # which is rarely the record's fault
+        # A first crash is rarely the record's fault, so the record is delivered again without a pause.
+        is_first_crash = crashed_with > 0 and not run.status.is_suspect
         pause_ms = 0 if is_first_crash else backoff_ms(rules, run.first_offset, count)
         weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status, crashed_with))
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, crashed_with > 0, self.sequence + 1, weight=weight)
-        # A suspect stays, because its copy would have no weight.
+        # A suspect is not moved to the ladder, because its copy would lose the weight that isolates it.
         self._change(run, status._replace(is_postponed=not crashed_with and self._needs_ladder(pause_ms)))
         self._skip_deleted(run)
         if pause_ms:
@@ -440,14 +462,20 @@ class SharePartition:
     # --- the log ---------------------------------------------------------------------------------------------
 
     def advance_log_start(self, log_start_offset: int) -> None:
-        """Makes deleted records final. Those that are acquired or wait for their dead letters are decided as usual."""
+        """Marks records that were deleted from the log as final.
+
+        Records that are acquired, or are waiting for their dead letters, keep their state and finish as usual.
+        """
         if log_start_offset > self._log_start_offset:
             self._log_start_offset = log_start_offset
             self._skip(self.start_offset, log_start_offset - 1)
 
     def truncate(self, end_offset: int) -> bool:
-        """Forgets the offsets from this one on, whose records an unclean election has lost, so that the records that
-        take their place are delivered. Call it before the first `acquire` and write. True if there were any."""
+        """Forgets the state from this offset on, and returns True if there was any.
+
+        An unclean election has lost those records, and the new records at the same offsets must be delivered. Call this
+        before the first `acquire` and the first write.
+        """
         if end_offset >= self._records.end_offset:
             return False
         self._records.truncate(end_offset)
@@ -460,7 +488,10 @@ class SharePartition:
     # --- storing and dead letters ----------------------------------------------------------------------------
 
     def next_write(self) -> tuple[int, Snapshot, int] | None:
-        """Returns the last three fields of a `StateWrite` with all changes so far; None if all are stored."""
+        """Returns a write with all changes so far, or None if all are stored.
+
+        The result is the `sequence`, `snapshot` and `base_sequence` of a `StateWrite`.
+        """
         if self.sequence == self.stored_sequence:
             return None
         return self._updates.next_write(self._records, self.sequence, self.stored_sequence)
@@ -494,7 +525,7 @@ class SharePartition:
                 self._change(run, FINAL)
 
     def end_postponing(self, first_offset: int, last_offset: int, *, is_copied: bool) -> None:
-        """Makes these records final if the ladder has their copies. Otherwise they spend their pauses here."""
+        """Marks these records as final if they were copied to the ladder. Otherwise they wait in memory."""
         for run in self._records.between(first_offset, last_offset):
             if run.status.is_postponed and is_copied:
                 self._change(run, FINAL)
@@ -503,7 +534,11 @@ class SharePartition:
                 self._wake_at(run.status.due_ms)
 
     def is_idle(self, now_ms: int) -> bool:
-        """Returns True if the state may be dropped: no write, lock, pause, dead letter or crash would be forgotten."""
+        """Returns True if the state can be dropped from memory without losing anything.
+
+        It cannot while a write, a lock, a pause or a dead letter is pending, or while a record has extra weight from a
+        crash.
+        """
         counts = self._records.counts
         limit = self.rules.delivery_count_limit
         is_busy = self.sequence > self.stored_sequence or counts[_ACQUIRED] or counts[_ARCHIVING]

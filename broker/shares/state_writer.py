@@ -10,7 +10,7 @@ from ...proto.errors import ErrorCode
 from .stored_state import StateStore, StateWrite
 
 RANGES_MAX: Final = 20_000
-"""No further partition is added to a write that has this many ranges, or partitions."""
+"""No further partition is added to a write that has this many ranges. Each partition counts as one more range."""
 RETRY_SECONDS: Final = 0.1
 
 
@@ -26,17 +26,17 @@ class ChangedPartition(Protocol):
 
 
 class StateWriter:
-    """One for all groups of a broker."""
+    """Writes the state of share partitions to their coordinators. A broker has one writer for all groups."""
 
     def __init__(self, store: StateStore, start: Callable[[Coroutine[Any, Any, None]], None]) -> None:
         """Creates the writer. `start` runs a coroutine up to its first wait, and the rest in a task."""
         self._store = store
         self._start = start
         self._changed: dict[str, dict[ChangedPartition, None]] = {}  # a group is here until its last write has ended
-        self._due: set[str] = set()  # those whose first write has not begun
+        self._due: set[str] = set()  # the groups whose first write has not begun
 
     def add(self, partition: ChangedPartition) -> None:
-        """Stores its state soon, and tries again for as long as the outcome is unknown."""
+        """Schedules a write of the partition's state. The write is repeated for as long as its outcome is unknown."""
         changed = self._changed.get(partition.group_id)
         if changed is None:
             changed = self._changed[partition.group_id] = {}
@@ -45,8 +45,10 @@ class StateWriter:
         changed[partition] = None
 
     def begin(self, group_id: str) -> None:
-        """Begins the group's write, unless one is in flight. Without this call, it waits for the other changes of the
-        event loop's current turn."""
+        """Begins the group's write now, unless one is in flight.
+
+        Without this call, the write begins in the event loop's next iteration, so that it can include further changes.
+        """
         if group_id in self._due:
             self._due.remove(group_id)
             self._start(self._write_all(group_id, self._changed[group_id]))

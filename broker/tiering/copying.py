@@ -1,4 +1,4 @@
-"""Reads a leader's log into objects. Other requests are served between two reads."""
+"""Copies batches from a leader's log into objects for the bucket. Other requests are served between two reads."""
 
 from __future__ import annotations
 
@@ -21,15 +21,16 @@ _READ_BYTES: Final = 512 << 10
 async def fill_object(
     writer: ObjectWriter, log: PartitionLog, end_offset: int, producers: ProducerStates, check: Callable[[], None]
 ) -> None:
-    """Adds batches until the object is full, or the segment or `end_offset` is reached. They must be stable.
+    """Adds batches to an object until it is full, or until the end of the segment or `end_offset` is reached.
 
-    `producers` follows the batches. `check` is called before each read, and raises if the copy must not go on.
+    `end_offset` must not be above the last stable offset. `producers` is updated with each batch. `check` is called
+    before each read, and raises an error if the copy must stop.
 
     :raises KafkaError: the log cannot be read there.
     """
     offset = writer.end_offset
-    epoch = -1  # of the open block
-    newest = -1  # its largest timestamp
+    epoch = -1  # the leader epoch of the block that is being filled
+    newest = -1  # the largest timestamp in that block
     segment = log.segments.containing(first_batch_offset(log, Offset(offset)))
     if segment is not log.segments.active:
         end_offset = min(end_offset, log.segments.end_of(segment))
@@ -72,7 +73,7 @@ async def fill_object(
 
 
 def encode_producers(producers: ProducerStates, log: PartitionLog) -> bytes:
-    """Returns a snapshot without the producers that have expired in the log."""
+    """Returns a snapshot of the producers, after removing those that have expired in the log."""
     for producer_id in tuple(producers):
         if log.producer_states.get(producer_id) is None and producers.open_transaction(producer_id) is None:
             producers.forget(producer_id)

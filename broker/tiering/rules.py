@@ -1,4 +1,4 @@
-"""When a partition's records are uploaded, and where retention lets a tiered partition start. Pure."""
+"""Decides when a partition's records are uploaded, and what retention deletes from a tiered partition. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ..bucket.objects import OBJECT_BYTES, end_of, records_bytes_of
 from ..log.retention import SegmentAge, deletable_segments
 
 WAIT_MS_MAX: Final = 3_600_000
-"""How long records wait for others to share their object."""
+"""The longest time that an upload is put off in order to collect more records for its object."""
 
 
 class Backlog(NamedTuple):
@@ -36,7 +36,10 @@ def is_upload_due(config: TopicConfig, backlog: Backlog) -> bool:
 
 
 def _is_within_copy_lag(config: TopicConfig, backlog: Backlog) -> bool:
-    """Returns True while remote.copy.lag.* delay the upload. The first of the two limits ends the lag (KIP-1241)."""
+    """Returns True while remote.copy.lag.* delay the upload.
+
+    The delay ends as soon as either the limit of time or the limit of size is reached (KIP-1241).
+    """
     lag_ms = config.kept_on_disk_ms if config.remote_copy_lag_ms < 0 else config.remote_copy_lag_ms
     lag_bytes = config.kept_on_disk_bytes if config.remote_copy_lag_bytes < 0 else config.remote_copy_lag_bytes
     if lag_ms < 0 and lag_bytes < 0:
@@ -54,7 +57,7 @@ def retained_from(
     now_ms: int | None,
     high_watermark: Offset,
 ) -> int:
-    """Returns the offset below which retention.ms and retention.bytes delete a tiered partition, or 0.
+    """Returns the offset below which retention.ms and retention.bytes delete a tiered partition's records, or 0.
 
     `rest_on_disk` begins where the objects end, so each byte counts once. See `deletable_segments` for `now_ms`.
     """
