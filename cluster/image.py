@@ -113,7 +113,7 @@ class MetadataImage:
     recovery: Recovery = field(default_factory=Recovery)
     deleted_topic_ids: bytes = field(default=b"", repr=False)  # the latest ones, joined, oldest first
     remote_logs: Mapping[TopicIdPartition, RemoteLogRecord] = field(default_factory=dict, repr=False)
-    round_number: int = 0  # the last one that a broker has claimed
+    restore_point_number: int = 0  # the last one that a broker has claimed
 
     @classmethod
     def empty(cls) -> MetadataImage:
@@ -169,8 +169,8 @@ class MetadataImage:
                 yield client_quota_record(entity, key, limit)
         for remote_log in self.remote_logs.values():
             yield MetadataRecord(remote_log=remote_log)
-        if self.round_number:
-            yield MetadataRecord(round=RoundRecord(number=self.round_number))
+        if self.restore_point_number:
+            yield MetadataRecord(round=RoundRecord(number=self.restore_point_number))
         if self.recovery.offset:  # after the settings, whose records would count as somebody setting them again
             yield self.recovery.to_record()
         if self.deleted_topic_ids:
@@ -301,7 +301,7 @@ class _Replay:
     secret: bytes = field(init=False)
     metadata_version: int = field(init=False)
     recovery: Recovery = field(init=False)
-    round_number: int = field(init=False)
+    restore_point_number: int = field(init=False)
     access_rules: dict[AccessControlEntry, None] | None = None
     scram_credentials: dict[ScramKey, ScramCredential] | None = None
     quotas: dict[QuotaEntity, Mapping[str, float]] | None = None
@@ -318,7 +318,7 @@ class _Replay:
         self.secret = self.image.secret
         self.metadata_version = self.image.metadata_version
         self.recovery = self.image.recovery
-        self.round_number = self.image.round_number
+        self.restore_point_number = self.image.restore_point_number
 
     def finish(self, end_offset: MetadataOffset) -> MetadataImage:
         """Returns the next image."""
@@ -354,7 +354,7 @@ class _Replay:
             recovery=self.recovery,
             deleted_topic_ids=deleted,
             remote_logs=image.remote_logs if self.remote_logs is None else self.remote_logs,
-            round_number=self.round_number,
+            restore_point_number=self.restore_point_number,
         )
 
     def replay(self, record: MetadataRecord) -> None:
@@ -390,7 +390,7 @@ class _Replay:
             own.CopyFrom(record.remote_log)  # a part of a message would keep all of it in memory
             self._own_remote_logs()[TopicIdPartition(topic_id_of(own.topic_id), own.partition)] = own
         elif kind == "round":
-            self.round_number = record.round.number
+            self.restore_point_number = record.round.number
         elif kind == "recovery":
             self.recovery = Recovery.from_record(record.recovery)
         elif kind == "deleted_topics":

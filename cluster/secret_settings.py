@@ -1,7 +1,7 @@
 """Decides which settings must not leave the nodes. Pure.
 
-Everything that shows or copies a node's settings asks `is_secret`: logs and error messages, the rounds in a bucket, and
-DescribeConfigs, from which backups, standbys and the console get theirs.
+Everything that shows or copies a node's settings asks `is_secret`: logs and error messages, the restore points in a
+bucket, and DescribeConfigs, from which backups, standbys and the console get theirs.
 """
 
 from __future__ import annotations

@@ -1111,7 +1111,7 @@ Global___CommitRemoteLogCommand: _TypeAlias = CommitRemoteLogCommand  # noqa: Y0
 
 @_typing.final
 class ClaimRoundCommand(_message.Message):
-    """A broker asks for the number of the next round (broker/tiering/rounds.py)."""
+    """A broker asks for the number of the next restore point (broker/tiering/restore_points.py)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

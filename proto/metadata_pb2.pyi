@@ -595,7 +595,7 @@ Global___ClientQuotaRecord: _TypeAlias = ClientQuotaRecord  # noqa: Y015
 
 @_typing.final
 class RoundRecord(_message.Message):
-    """A broker has claimed this number for a round, which is a state of the cluster in its bucket."""
+    """A broker has claimed this number for a restore point, which is a state of the cluster in its bucket."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -1,6 +1,8 @@
 """The names and the format of the objects from which a cluster is restored (`rounds.proto`). Pure.
 
-CLUSTER/rounds/round-NUMBER-TIME-KIND     a `Round`. A `full` one needs no tail of an earlier round
+The keys and the messages call a restore point a "round". They are stored, so they keep that name.
+
+CLUSTER/rounds/round-NUMBER-TIME-KIND     a `Round`. A `full` one needs no tail of an earlier restore point
 CLUSTER/rounds/tail-NUMBER-RANDOM         a `Tail`
 CLUSTER/rounds/restored-from-OLD          the `RestorePlan` by which this cluster was made
 CLUSTER/rounds/owns-OLD                   it has taken over that cluster, at the time in milliseconds that this holds
@@ -28,21 +30,23 @@ from ...proto.records.batch import Buffer
 from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail
 from .store import BucketError, DamagedObjectError
 
-ROUNDS: Final = "rounds/"
-RESTORED_FROM: Final = f"{ROUNDS}restored-from-"
-OWNS: Final = f"{ROUNDS}owns-"
-PINNED_BY: Final = f"{ROUNDS}pinned-by-"
+RESTORE_POINTS: Final = "rounds/"
+RESTORED_FROM: Final = f"{RESTORE_POINTS}restored-from-"
+OWNS: Final = f"{RESTORE_POINTS}owns-"
+PINNED_BY: Final = f"{RESTORE_POINTS}pinned-by-"
 MARKERS: Final = "markers/"
 REPLACED: Final = "replaced"
-_ROUND: Final = re.compile(rf"(?P<cluster_id>[^/]+)/{ROUNDS}round-(?P<number>\d+)-(?P<time_ms>\d+)-(?P<kind>full|next)")
-_TAIL: Final = re.compile(rf"[^/]+/{ROUNDS}tail-(?P<number>\d+)-[0-9a-f]+")
+_RESTORE_POINT: Final = re.compile(
+    rf"(?P<cluster_id>[^/]+)/{RESTORE_POINTS}round-(?P<number>\d+)-(?P<time_ms>\d+)-(?P<kind>full|next)"
+)
+_TAIL: Final = re.compile(rf"[^/]+/{RESTORE_POINTS}tail-(?P<number>\d+)-[0-9a-f]+")
 _GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS
 
 Stored = TypeVar("Stored", Round, RestorePlan)
 
 
-class RoundName(NamedTuple):
-    """What the key of a round says. The controllers give out each number once."""
+class RestorePointName(NamedTuple):
+    """What the key of a restore point says. The controllers give out each number once."""
 
     cluster_id: str
     number: int
@@ -52,25 +56,25 @@ class RoundName(NamedTuple):
     @property
     def key(self) -> str:
         kind = "full" if self.is_full else "next"
-        return f"{self.cluster_id}/{ROUNDS}round-{self.number:020}-{self.time_ms}-{kind}"
+        return f"{self.cluster_id}/{RESTORE_POINTS}round-{self.number:020}-{self.time_ms}-{kind}"
 
 
-def round_names(keys: Iterable[str]) -> list[RoundName]:
-    """Returns the rounds among these keys. Those of one cluster are in order, oldest first."""
+def restore_point_names(keys: Iterable[str]) -> list[RestorePointName]:
+    """Returns the restore points among these keys. Those of one cluster are in order, oldest first."""
     names = []
     for key in keys:
-        if match := _ROUND.fullmatch(key):
+        if match := _RESTORE_POINT.fullmatch(key):
             is_full = match["kind"] == "full"
-            names.append(RoundName(match["cluster_id"], int(match["number"]), int(match["time_ms"]), is_full))
+            names.append(RestorePointName(match["cluster_id"], int(match["number"]), int(match["time_ms"]), is_full))
     return sorted(names)
 
 
 def tail_key(prefix: str, number: int, random_part: bytes) -> str:
-    return f"{prefix}{ROUNDS}tail-{number:020}-{random_part.hex()}"
+    return f"{prefix}{RESTORE_POINTS}tail-{number:020}-{random_part.hex()}"
 
 
-def round_of_tail(key: str) -> int | None:
-    """Returns the number of the round for which a tail was put, or None if the key is not that of a tail."""
+def restore_point_of_tail(key: str) -> int | None:
+    """Returns the number of the restore point for which a tail was put, or None if the key is not that of a tail."""
     match = _TAIL.fullmatch(key)
     return int(match["number"]) if match else None
 

@@ -112,7 +112,7 @@ class BucketCommands:
     async def _back_up(self, _: dict[str, Any]) -> list[str]:
         """Returns nothing once the bucket has all that is committed, and otherwise why it has not."""
         try:
-            await self._tiering.rounds.back_up(_BACK_UP_MS_MAX)
+            await self._tiering.restore_points.back_up(_BACK_UP_MS_MAX)
         except KafkaError as error:
             return [str(error)]
         return []

@@ -1,8 +1,8 @@
-"""A leader's part in a round: it takes the ends of its partitions, and puts their newest batches as a *tail*.
+"""A leader's part in a restore point: it takes the ends of its partitions, and puts their newest batches as a *tail*.
 
 The ends of all brokers must be one consistent cut (rule B14). Each step begins when all brokers have finished the last:
 
-    PREPARE       catch up with the round's metadata, and name the partitions that cannot be cut
+    PREPARE       catch up with the restore point's metadata, and name the partitions that cannot be cut
     HOLD          delay new commits, and wait until the decided ones have all their markers
     TAKE_STARTS   the ends of __consumer_offsets, and the starts of all partitions
     TAKE_ENDS     the ends of all other partitions
@@ -55,13 +55,13 @@ WAIT_MS: Final = 2_000
 BACKLOG_BYTES_MAX: Final = 2 * OBJECT_BYTES
 """A longer backlog is uploaded whatever remote.copy.lag.* say. With twice as much, a partition is held back."""
 TAIL_BYTES_MAX: Final = 16 * OBJECT_BYTES
-"""The most that one partition adds to a round's tails. An open transaction cannot be uploaded in any other way."""
+"""The most that one partition adds to a restore point's tails, which alone can hold an open transaction."""
 _READ_BYTES: Final = 512 << 10
 _POLL_S: Final = 0.002
 
 
-class RoundError(KafkaError):
-    """This attempt to make a round has failed. The next one may succeed."""
+class RestorePointError(KafkaError):
+    """This attempt to make a restore point has failed. The next one may succeed."""
 
     error_code = ErrorCode.OPERATION_NOT_ATTEMPTED
 
@@ -88,7 +88,7 @@ class _TailRange(NamedTuple):
 
 
 class Cuts:
-    """Carries out one broker's steps in the attempt at a round that has begun last."""
+    """Carries out one broker's steps in the attempt at a restore point that has begun last."""
 
     def __init__(
         self,
@@ -106,13 +106,13 @@ class Cuts:
         self._cut = _Cut(0)
 
     async def take_step(self, request: RoundRequest) -> RoundResponse:
-        """Carries out one step of a round.
+        """Carries out one step of a restore point.
 
         :raises KafkaError: the attempt has failed.
         """
         response = await self._take_step(request)
         if response.obstacles and not request.may_hold_back:
-            raise RoundError(response.obstacles[0].reason)
+            raise RestorePointError(response.obstacles[0].reason)
         return response
 
     async def _take_step(self, request: RoundRequest) -> RoundResponse:
@@ -122,7 +122,7 @@ class Cuts:
             return await self._prepare(request)
         cut = self._cut
         if request.cut_id != cut.cut_id:
-            raise RoundError("another restore point is being made")
+            raise RestorePointError("another restore point is being made")
         if step == RoundRequest.HOLD:
             await self._hold(cut, request.hold_ms)
         elif step == RoundRequest.TAKE_STARTS:
@@ -135,7 +135,7 @@ class Cuts:
             cut.ends = {partition.key: partition.high_watermark for partition in self._led()} | cut.ends
         elif step == RoundRequest.RELEASE:
             if not hold.is_held:
-                raise RoundError(f"the brokers have not taken their ends within {request.hold_ms} ms")
+                raise RestorePointError(f"the brokers have not taken their ends within {request.hold_ms} ms")
             hold.end()
         elif step == RoundRequest.LIST_TIES:
             return await self._list_ties(cut, request)
@@ -151,7 +151,7 @@ class Cuts:
         cut = self._cut = _Cut(request.cut_id)
         wait_ms = int(WAIT_MS * self._partitions.timeout_factor)
         if not await self._metadata.wait_for(request.round, wait_ms):
-            raise RoundError("its metadata are behind")
+            raise RestorePointError("its metadata are behind")
         ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
         response = RoundResponse()
         committing = [(transaction, transaction.metadata) for transaction in self._transactions.committing()]
@@ -160,7 +160,7 @@ class Cuts:
                 if self._partitions.clock.monotonic_ms() > ends_ms:
                     reason = f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers"
                     if state is None or state.state is not TransactionState.PREPARE_COMMIT:
-                        raise RoundError(reason)
+                        raise RestorePointError(reason)
                     cut.stuck[transaction.transactional_id] = state
                     response.obstacles.add(names=_partition_names(state), reason=reason)
                     break
@@ -179,23 +179,23 @@ class Cuts:
         transactions = self._transactions
         hold = self._transactions.hold
         if any(shard.check() for shard in transactions.shards()):
-            raise RoundError("its transaction coordinator is not ready")
+            raise RestorePointError("its transaction coordinator is not ready")
         hold.begin(hold_ms)
         while hold.passed or any(map(cut.waits_for, transactions.committing())):
             await asyncio.sleep(_POLL_S)
             if not hold.is_held:
-                raise RoundError(f"its commits have not ended within {hold_ms} ms")
+                raise RestorePointError(f"its commits have not ended within {hold_ms} ms")
 
     def _partition_of(self, cut: _Cut, key: PartitionKey) -> Partition:
         partition = self._partitions.by_key.get(key)
         if partition is None or key not in cut.starts or key not in cut.ends:
-            raise RoundError("its leader has no usable log")
+            raise RestorePointError("its leader has no usable log")
         return partition
 
     # --- the ties --------------------------------------------------------------------------------------------
 
     async def _list_ties(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
-        """Reads what the coordinators have stored between the round before and this cut.
+        """Reads what the coordinators have stored between the previous restore point and this cut.
 
         Their memory would not do, because the broker that has failed may have been a coordinator too.
         """
@@ -212,7 +212,7 @@ class Cuts:
             elif is_continued:
                 commits |= await _commits_between(partition, before.end_offset, end_offset)
             else:
-                raise RoundError(f"{partition} has lost records since the last restore point")
+                raise RestorePointError(f"{partition} has lost records since the last restore point")
         response.commits.extend(TiedPartitions(names=names) for names in sorted(commits))
         return response
 
@@ -248,7 +248,7 @@ class Cuts:
     def _check_backlog(self, partition: Partition, offset: int) -> None:
         """Checks that a tail can take what lies beyond this offset, and hurries the uploader before it cannot.
 
-        :raises RoundError: it is too much.
+        :raises RestorePointError: it is too much.
         """
         log = partition.log
         uploader = self._uploaders.get(partition)
@@ -259,9 +259,9 @@ class Cuts:
         size_bytes = bytes_from(log, offset)
         unstable_bytes = bytes_from(log, max(offset, partition.last_stable_offset))
         if size_bytes - unstable_bytes > 2 * BACKLOG_BYTES_MAX:
-            raise RoundError("it waits for the upload of its older records")
+            raise RestorePointError("it waits for the upload of its older records")
         if size_bytes > TAIL_BYTES_MAX:
-            raise RoundError(f"{unstable_bytes >> 20} MiB wait for the end of an open transaction")
+            raise RestorePointError(f"{unstable_bytes >> 20} MiB wait for the end of an open transaction")
 
 
 def _partition_names(state: TransactionMetadata) -> tuple[str, ...]:
@@ -271,7 +271,7 @@ def _partition_names(state: TransactionMetadata) -> tuple[str, ...]:
 async def _commits_between(partition: Partition, offset: int, end_offset: int) -> set[tuple[str, ...]]:
     """Returns the partitions of each commit that was decided between two offsets of __transaction_state.
 
-    :raises RoundError: compaction has removed some of these records.
+    :raises RestorePointError: compaction has removed some of these records.
     """
     commits = set()
     record_count = 0
@@ -282,7 +282,9 @@ async def _commits_between(partition: Partition, offset: int, end_offset: int) -
             if state is not None and state.state is TransactionState.PREPARE_COMMIT:
                 commits.add(_partition_names(state))
     if record_count != end_offset - offset:
-        raise RoundError(f"{partition} no longer shows which transactions have committed since the last restore point")
+        raise RestorePointError(
+            f"{partition} no longer shows which transactions have committed since the last restore point"
+        )
     return commits
 
 
@@ -331,7 +333,7 @@ async def _pieces(wanted: list[_TailRange], response: RoundResponse) -> AsyncIte
 
 
 async def put_tails(bucket: Bucket, number: int, pieces: AsyncIterator[Tail.Piece]) -> list[RoundTail]:
-    """Puts the pieces as tails of the round with this number."""
+    """Puts the pieces as tails of the restore point with this number."""
     tails = []
     tail = Tail()
     size_bytes = 0
@@ -376,7 +378,7 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
     has_objects = task.objects_epoch >= 0 and goes_on_at(task.objects_end, task.objects_epoch)
     if task.is_tiered:
         if end_offset < task.objects_end or not partition.bucket.is_continued:
-            raise RoundError(f"{partition} does not continue its objects")
+            raise RestorePointError(f"{partition} does not continue its objects")
         entry.start_offset = task.objects_start
         offset = task.objects_end
     elif has_objects and task.objects_start <= entry.start_offset:
@@ -403,12 +405,12 @@ def _read_piece(partition: Partition, offset: int, end_offset: int, removed_belo
     log = partition.log
     state = log.state
     if partition.leader is None or log.closed or log.log_end_offset < end_offset:
-        raise RoundError(f"it no longer leads {partition}")
+        raise RestorePointError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.
     if end_offset < state.cleaned_by <= log.log_end_offset or state.removed_below > max(removed_below, offset):
-        raise RoundError(f"{partition} was compacted during the backup")
+        raise RestorePointError(f"{partition} was compacted during the backup")
     if offset < log.segments.base_offset:
-        raise RoundError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
+        raise RestorePointError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
     data = bytes(read_also_hidden(log, offset, end_offset, _READ_BYTES))
     next_offset = max((header.next_offset for _, header in batches(data)), default=end_offset)
     topic_id, number = partition.key

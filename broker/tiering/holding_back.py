@@ -1,9 +1,9 @@
-"""Lets a round go on without the partitions that cannot be backed up now, such as one without a leader.
+"""Lets a restore point go on without the partitions that cannot be backed up now, such as one without a leader.
 
-Such a partition is *held back*: the round repeats what the round before had of it. That is consistent only if the
-partitions that are *tied* to it are held back too (rule B14). Partitions are tied
+Such a partition is *held back*: the restore point repeats what the previous one had of it. That is consistent
+only if the partitions that are *tied* to it are held back too (rule B14). Partitions are tied
 
-    by a transaction that has committed since the round before, which would otherwise be torn
+    by a transaction that has committed since the previous restore point, which would otherwise be torn
     by delays: a record that has left an inbox or a ladder must be in its topic
     by having been held back together, because their ties from that time still count
 
@@ -11,10 +11,10 @@ A queue counts a job as done once it has a copy in the ladder or among the dead 
 partition of __consumer_offsets with the queue's progress *follows* them, so that a restored queue runs the job again.
 The reverse is not needed, because older progress only repeats jobs.
 
-Other ties are unknown, such as that between the input and the output of a program without transactions. So a round
-names the last *whole* round, which has held nothing back, and the sweep keeps that one.
+Other ties are unknown, such as that between the input and the output of a program without transactions. So a restore
+point names the last *whole* one, which has held nothing back, and the sweep keeps that one.
 
-Groups may have consumed more of a partition than the round has. A restore lowers their offsets to its end
+Groups may have consumed more of a partition than the restore point has. A restore lowers their offsets to its end
 (rule 51).
 """
 
@@ -36,8 +36,8 @@ from ..bucket.store import Store
 from ..replication.leader_replica import PartitionKey
 
 
-class EarlierRound(NamedTuple):
-    """The newest round in the bucket, with its metadata."""
+class EarlierRestorePoint(NamedTuple):
+    """The newest restore point in the bucket, with its metadata."""
 
     state: Round
     image: MetadataImage
@@ -111,10 +111,10 @@ def with_tied(
     return held_back
 
 
-def repeat_held_back(state: Round, image: MetadataImage, earlier: EarlierRound) -> MetadataImage:
+def repeat_held_back(state: Round, image: MetadataImage, earlier: EarlierRestorePoint) -> MetadataImage:
     """Gives the partitions in `state.held_back` their earlier entries. Returns the metadata with their earlier objects.
 
-    A partition that is newer than the earlier round is empty.
+    A partition that is newer than the earlier restore point is empty.
     """
     state.whole_time_ms = earlier.state.whole_time_ms or earlier.state.time_ms
     names = names_in(state.held_back)
@@ -137,7 +137,7 @@ def repeat_held_back(state: Round, image: MetadataImage, earlier: EarlierRound) 
 
 
 async def held_back_pieces(store: Store, state: Round, earlier: Round) -> AsyncIterator[Tail.Piece]:
-    """Yields what the earlier tails have of the partitions that are held back, so that a full round can copy it.
+    """Yields what the earlier tails have of the held-back partitions, so that a full restore point can copy it.
 
     :raises BucketError: a tail cannot be read.
     """

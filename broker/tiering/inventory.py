@@ -27,7 +27,7 @@ logger = logging.getLogger(__name__)
 
 _PAGE_OBJECTS: Final = 1_000
 """Stores charge for each page of a listing, so the pause between two listings grows with their pages."""
-_ROUNDS_PER_PAGE: Final = 6
+_BACKUP_INTERVALS_PER_PAGE: Final = 6
 _HURRIED_MS_PER_PAGE: Final = 1_000
 _PAUSE_MS_MAX: Final = 3_600_000
 
@@ -41,7 +41,7 @@ class Inventory:
         self._bucket = bucket
         self._partitions = partitions
         self._uploaders = uploaders
-        self._ms_per_page = _ROUNDS_PER_PAGE * backup_interval_ms
+        self._ms_per_page = _BACKUP_INTERVALS_PER_PAGE * backup_interval_ms
         self._taken_ms = partitions.clock.monotonic_ms()
         self._page_count = 1
         self._marker_losses = 0  # the bucket's count when the last complete inventory began
@@ -61,8 +61,8 @@ class Inventory:
         """Makes the next inventory due soon."""
         self._is_hurried = True
 
-    def damage_in_round(self, number: int) -> str:
-        """Returns why the round with this number is incomplete, or "" if nothing is known against it."""
+    def damage_in_restore_point(self, number: int) -> str:
+        """Returns why the restore point with this number is incomplete, or "" if nothing is known against it."""
         self.update_damage()
         if not self.damage and number < self._intact_from:
             return "lost objects have only just been replaced"
@@ -88,8 +88,8 @@ class Inventory:
 
     # --- listing ---------------------------------------------------------------------------------------------
 
-    async def take(self, check_round: Callable[[], Awaitable[None]]) -> None:
-        """Compares the partitions' objects with a listing, and then lets `check_round` do the same for the round."""
+    async def take(self, check_restore_point: Callable[[], Awaitable[None]]) -> None:
+        """Compares the partitions' objects with a listing, and then calls `check_restore_point` to do likewise."""
         marker_losses = self._bucket.marker_losses
         self._is_hurried = False
         try:
@@ -100,7 +100,7 @@ class Inventory:
             for uploader, objects in expected.items():
                 _mark_lost(uploader, [entry for entry in objects if entry.key in lost_keys])
             self.update_damage()
-            await check_round()
+            await check_restore_point()
             self._marker_losses = marker_losses
         except BucketError as error:  # the check of the bucket reports that
             logger.debug("inventory_failed error=%s", error)

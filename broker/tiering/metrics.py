@@ -38,7 +38,7 @@ def describe_bucket(tiering: Tiering, config: BucketConfig, image: Callable[[], 
 
 
 def _restorable_age_ms(tiering: Tiering) -> int:
-    current_ms = tiering.rounds.current_ms
+    current_ms = tiering.restore_points.current_ms
     return NONE_ID if current_ms is None else max(0, tiering.clock.wall_ms() - current_ms)
 
 

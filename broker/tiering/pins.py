@@ -1,8 +1,8 @@
 """Finds the objects that restored clusters still read, so that the sweep spares them (rule B13).
 
 A restore does not copy the history of tiered topics. It leaves a *pin* with the old cluster instead: an empty object
-whose key names the new cluster. That cluster's plan and its oldest round say which offsets it needs. So a pin ends by
-itself when the new cluster has deleted those records, or when its own objects are deleted.
+whose key names the new cluster. That cluster's plan and its oldest restore point say which offsets it needs. So a pin
+ends by itself when the new cluster has deleted those records, or when its own objects are deleted.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from ..bucket.bucket import Bucket
 from ..bucket.objects import Name, cluster_of
 from ..bucket.round_objects import (
     PINNED_BY,
+    RESTORE_POINTS,
     RESTORED_FROM,
-    ROUNDS,
-    RoundName,
+    RestorePointName,
     decode,
     image_of,
     named_clusters,
-    round_names,
+    restore_point_names,
 )
 from ..bucket.store import UnreadableObjectError
 
@@ -44,7 +44,7 @@ class Pins:
         """
         pins = cls()
         for prefix in sorted(bucket.owned):
-            keys = [listed.key async for listed in bucket.list(prefix + ROUNDS)]
+            keys = [listed.key async for listed in bucket.list(prefix + RESTORE_POINTS)]
             for cluster_id in named_clusters(keys, cluster_of(prefix), PINNED_BY):
                 needed = {} if f"{cluster_id}/" in bucket.owned else await _needed_by(bucket, cluster_id)
                 for partition, offsets in needed.items():
@@ -64,8 +64,8 @@ class Pins:
         return any(offsets.start < name.end_offset <= offsets.stop for offsets in needed)
 
 
-async def oldest_image(bucket: Bucket, names: list[RoundName]) -> MetadataImage | None:
-    """Returns the metadata of the first of these rounds that can be read."""
+async def oldest_image(bucket: Bucket, names: list[RestorePointName]) -> MetadataImage | None:
+    """Returns the metadata of the first of these restore points that can be read."""
     for name in names:
         with suppress(UnreadableObjectError):  # nobody can restore that one
             return image_of(decode(Round, name.key, await bucket.get(name.key)))
@@ -73,14 +73,14 @@ async def oldest_image(bucket: Bucket, names: list[RoundName]) -> MetadataImage 
 
 
 async def _needed_by(bucket: Bucket, cluster_id: str) -> dict[TopicIdPartition, range]:
-    """Returns the offsets that a restored cluster has inherited, and that one of its rounds may still have."""
-    keys = [listed.key async for listed in bucket.list(f"{cluster_id}/{ROUNDS}")]
+    """Returns the offsets that a restored cluster has inherited, and that one of its restore points may still have."""
+    keys = [listed.key async for listed in bucket.list(f"{cluster_id}/{RESTORE_POINTS}")]
     origins = named_clusters(keys, cluster_id, RESTORED_FROM)
     if not origins:
         return {}
     key = f"{cluster_id}/{RESTORED_FROM}{origins[0]}"
     restored = image_of(decode(RestorePlan, key, await bucket.get(key)).round)
-    horizon = await oldest_image(bucket, round_names(keys)) or restored
+    horizon = await oldest_image(bucket, restore_point_names(keys)) or restored
     needed = {}
     for partition, inherited in restored.remote_logs.items():
         start = max(inherited.start_offset, horizon.remote_log(partition).start_offset)

@@ -1,4 +1,4 @@
-"""Writes the logs of a round into empty replicas, for `klamm restore`.
+"""Writes the logs of a restore point into empty replicas, for `klamm restore`.
 
 Replicas on different machines get the same bytes, so nothing here depends on a clock or on chance.
 """
@@ -84,7 +84,7 @@ class RestoredPartition:
     def append(self, base_offset: int, end_offset: int, data: bytes, now_ms: int) -> None:
         """Appends what is new of these batches, which are all that were between the offsets."""
         if self.entry.held_since_ms and self.complete_below >= self.entry.end_offset:
-            return  # its leader had put these before the round held it back
+            return  # its leader had put these before the restore point held it back
         if base_offset > self.complete_below:
             raise self._incomplete()
         if end_offset > self.complete_below:
@@ -122,7 +122,7 @@ class RestoredPartition:
                 _restore_groups(log, image, leader_epoch, now_ms)
 
     def _last_batch(self, log: PartitionLog, *, is_copy: bool) -> bytes:
-        """Returns a batch for the round's last offset, which has no record."""
+        """Returns a batch for the restore point's last offset, which has no record."""
         end_offset = self.entry.end_offset
         leader_epoch = max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
         if is_copy:  # the copier would take a marker for a difference from the source
@@ -143,9 +143,9 @@ class RestoredPartition:
 async def write_logs(
     store: Store, plan: RestorePlan, partitions: Mapping[PartitionKey, RestoredPartition], image: MetadataImage
 ) -> None:
-    """Writes the records of a round into the logs of the restored cluster, whose metadata are `image`.
+    """Writes the records of a restore point into the logs of the restored cluster, whose metadata are `image`.
 
-    :raises UnreadableObjectError: the round is not complete.
+    :raises UnreadableObjectError: the restore point is not complete.
     :raises KafkaError: the bucket or a disk has failed.
     """
     state = plan.round

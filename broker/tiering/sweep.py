@@ -1,11 +1,11 @@
-"""Deletes the rounds that have expired, and then the objects that no round needs and nothing can list any more.
+"""Deletes expired restore points, and then the objects that no restore point needs and nothing can list any more.
 
-It keeps the last round that this broker has made, all later ones, and the full ones that `--at` may still ask for. No
-later round needs anything else from before that one (`rounds.py`), however late a deletion arrives. While
-partitions are held back, it also keeps the last whole round (`holding_back.py`).
+It keeps the last restore point that this broker has made, all later ones, and the full ones that `--at` may still ask
+for. No later restore point needs anything else from before that one (`restore_points.py`), however late a deletion
+arrives. While partitions are held back, it also keeps the last whole restore point (`holding_back.py`).
 
-The objects of partitions go by a *horizon*: the metadata of the oldest round that is kept. An object that the horizon
-does not list, and whose generation is not above the horizon's, is in no later list either
+The objects of partitions go by a *horizon*: the metadata of the oldest restore point that is kept. An object that the
+horizon does not list, and whose generation is not above the horizon's, is in no later list either
 (`controller/decisions/remote_logs.py`). So several brokers may sweep at the same time. None is deleted for its age.
 
 A cluster that was taken over is left alone for remote.log.backup.retention.ms, so that the restore can be repeated with
@@ -34,16 +34,16 @@ from ..bucket.round_objects import (
     OWNS,
     PINNED_BY,
     REPLACED,
-    ROUNDS,
-    RoundName,
+    RESTORE_POINTS,
+    RestorePointName,
     decode,
     named_clusters,
-    round_names,
-    round_of_tail,
+    restore_point_names,
+    restore_point_of_tail,
 )
 from ..bucket.store import UnreadableObjectError
 from .pins import Pins, oldest_image
-from .rounds import LastRound
+from .restore_points import LastRestorePoint
 
 logger = logging.getLogger(__name__)
 
@@ -53,18 +53,18 @@ _SWEEP_MS_MAX: Final = 3_600_000
 
 
 class Sweeper:
-    """Sweeps a bucket. It lists the objects only if there is a new round, or some time has passed."""
+    """Sweeps a bucket. It lists the objects only if there is a new restore point, or some time has passed."""
 
     def __init__(self, bucket: Bucket, retention_ms: int, clock: Clock) -> None:
         self._bucket = bucket
         self._retention_ms = retention_ms
         self._clock = clock
-        self._last: RoundName | None = None  # what the last sweep went by
-        self._horizon: RoundName | None = None
+        self._last: RestorePointName | None = None  # what the last sweep went by
+        self._horizon: RestorePointName | None = None
         self._swept_ms = 0  # wall time of the last sweep that has listed everything
         self.pinned_by: set[str] = set()  # the ids of other clusters, as of that sweep
 
-    async def sweep(self, last: LastRound) -> int:
+    async def sweep(self, last: LastRestorePoint) -> int:
         """Deletes the objects that are no longer needed, and returns how many.
 
         :raises BucketError: try again.
@@ -75,9 +75,9 @@ class Sweeper:
         if last.name == self._last and not is_due:
             return 0
 
-        keys = [listed.key async for listed in bucket.list(bucket.prefix + ROUNDS)]
-        older = [name for name in round_names(keys) if name.number < last.name.number]
-        kept = kept_rounds(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
+        keys = [listed.key async for listed in bucket.list(bucket.prefix + RESTORE_POINTS)]
+        older = [name for name in restore_point_names(keys) if name.number < last.name.number]
+        kept = kept_restore_points(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
         whole = [name for name in older if name.time_ms == last.state.whole_time_ms]
         kept = sorted({*kept, *whole})
         whole_tails = await self._tails_of(whole)
@@ -99,9 +99,9 @@ class Sweeper:
         return count
 
     async def _sweep_old_clusters(self, cluster_ids: list[str]) -> int:
-        """Deletes the rounds of the clusters that were taken over, once the last take-over is old enough.
+        """Deletes the restore points of the clusters that were taken over, once the last take-over is old enough.
 
-        They expire together, because the rounds of one may need the objects of another.
+        They expire together, because the restore points of one may need the objects of another.
         """
         bucket = self._bucket
         now_ms = confirmed_wall_ms(self._clock)
@@ -119,8 +119,8 @@ class Sweeper:
             count += await _delete_all(bucket, _leftovers(bucket, f"{cluster_id}/"))
         return count
 
-    async def _tails_of(self, names: list[RoundName]) -> set[str]:
-        """Returns the keys of the tails that these rounds need, including those of the rounds that they continue."""
+    async def _tails_of(self, names: list[RestorePointName]) -> set[str]:
+        """Returns the keys of the tails that these restore points need, including their predecessors' tails."""
         keys: set[str] = set()
         for name in names:
             with suppress(UnreadableObjectError):  # nobody can restore that one
@@ -129,10 +129,13 @@ class Sweeper:
         return keys
 
 
-def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_ms: int | None) -> list[RoundName]:
-    """Returns those of the rounds before `last` that stay. Nothing expires by a clock that is in doubt (rule 42).
+def kept_restore_points(
+    older: list[RestorePointName], last: RestorePointName, retention_ms: int, now_ms: int | None
+) -> list[RestorePointName]:
+    """Returns the restore points before `last` that stay. Nothing expires by a clock that is in doubt (rule 42).
 
-    A round stands for the time up to the next one. So the last state of an idle cluster outlives its next change.
+    A restore point stands for the time up to the next one. So the last state of an idle cluster outlives its next
+    change.
     """
     if not retention_ms:
         return []
@@ -142,12 +145,12 @@ def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_
     return [name for name, following in pairwise([*full, last]) if now_ms < following.time_ms + retention_ms]
 
 
-def _unneeded_tails(keys: list[str], kept: list[RoundName], last: LastRound) -> Iterator[str]:
-    """Yields the keys of the tails that belong neither to a kept round, nor to the last one or a later one."""
+def _unneeded_tails(keys: list[str], kept: list[RestorePointName], last: LastRestorePoint) -> Iterator[str]:
+    """Yields the keys of the tails that belong neither to a kept restore point, nor to the last one or a later one."""
     kept_numbers = {name.number for name in kept}
     needed = {tail.key for tail in last.state.tails}
     for key in keys:
-        number = round_of_tail(key)
+        number = restore_point_of_tail(key)
         if number is None or key in needed:
             continue
         if number <= last.name.number and number not in kept_numbers:

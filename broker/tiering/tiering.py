@@ -42,7 +42,7 @@ from ..transactions.coordinator import TransactionCoordinator
 from .bucket_check import BucketCheck
 from .cuts import Cuts
 from .inventory import Inventory
-from .rounds import Rounds
+from .restore_points import RestorePoints
 from .rules import Backlog, is_upload_due
 from .sweep import Sweeper
 from .uploader import Uploader
@@ -58,7 +58,7 @@ _BACKLOG_SHARE_MAX: Final = 0.1
 Fast producers can fill a small disk before those times are over.
 """
 _REVIEW_MS_MAX: Final = 30_000
-_LAST_ROUND_MS: Final = 3_000
+_LAST_RESTORE_POINT_MS: Final = 3_000
 _FIRST_CHECK_S_MAX: Final = 2
 _SCRUB_MS: Final = 60_000
 _METADATA_WAIT_MS: Final = 10_000
@@ -66,7 +66,7 @@ _COMMIT_ATTEMPTS: Final = 3
 
 
 class Tiering:
-    """Runs one broker's uploads, rounds and checks. Create it before the first metadata are applied."""
+    """Runs one broker's uploads, restore points and checks. Create it before the first metadata are applied."""
 
     def __init__(
         self,
@@ -106,20 +106,20 @@ class Tiering:
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
         self._sweeper = Sweeper(bucket, config.backup_retention_ms, clock)
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
-        self._was_damaged = False  # when this broker last asked for a round
-        self.rounds: Final = Rounds(
+        self._was_damaged = False  # when this broker last asked for a restore point
+        self.restore_points: Final = RestorePoints(
             bucket,
             config,
             cuts=Cuts(bucket, self._partitions, metadata, transactions, self.uploaders),
             inventory=self._inventory,
-            # Commits wait for the steps of a round, so these must not queue behind records.
+            # Commits wait for the steps of a restore point, so these must not queue behind records.
             links=Links(self._partitions.broker_id, lambda: metadata.image, forwarding, network),
             partitions=self._partitions,
             metadata=metadata,
             broker_epoch=broker_epoch,
             submit=submit,
         )
-        forwarding.handlers["round"] = self.rounds.handle
+        forwarding.handlers["round"] = self.restore_points.handle
         self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
         self._partitions.on_created = self._give_history
         replicas.commit_start = self._commit_start
@@ -147,7 +147,7 @@ class Tiering:
         """Starts the work. It waits briefly for the bucket's answer, so that a replaced cluster takes no write."""
         self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
-        self._start("rounds", self.rounds.run)
+        self._start("restore-points", self.restore_points.run)
         if self._metadata.image.bucket_marker:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_FIRST_CHECK_S_MAX):
@@ -157,7 +157,7 @@ class Tiering:
         loads = [history.loading for history in self._histories()]
         await end_tasks(*self._tasks.values(), *loads)
         await self.downloads.close()
-        await self.rounds.close()
+        await self.restore_points.close()
 
     def _start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs `work` in the background, unless that with this key is still running."""
@@ -197,22 +197,22 @@ class Tiering:
         self._watch_objects()
         self._report_backlog(now_ms)
         self._report_pins()
-        self.rounds.report()
+        self.restore_points.report()
         self.downloads.forget_unused()
 
     def _watch_objects(self) -> None:
         inventory = self._inventory
         inventory.update_damage()
         if inventory.is_due:
-            self._start("inventory", partial(inventory.take, self.rounds.check_listing))
+            self._start("inventory", partial(inventory.take, self.restore_points.check_listing))
         if bool(inventory.damage) != self._was_damaged:
             self._start("damage", self._announce_damage)
 
     async def _announce_damage(self) -> None:
-        """Asks for a round now, from which its maker learns that damage was found or repaired."""
+        """Asks for a restore point now, from which its maker learns that damage was found or repaired."""
         self._was_damaged = bool(self._inventory.damage)
-        with suppress(KafkaError):  # the next regular round tells it too
-            await self.rounds.back_up(self._config.backup_interval_ms)
+        with suppress(KafkaError):  # the next regular restore point tells it too
+            await self.restore_points.back_up(self._config.backup_interval_ms)
 
     def start_afresh(self) -> None:
         """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
@@ -288,26 +288,26 @@ class Tiering:
     # --- the whole bucket ------------------------------------------------------------------------------------
 
     async def back_up_before_stop(self) -> None:
-        """Asks for a last round before the broker stops.
+        """Asks for a last restore point before the broker stops.
 
         A planned stop of the whole cluster then loses nothing, but it does not wait long for the bucket.
         """
         with suppress(KafkaError):
-            await self.rounds.back_up(int(_LAST_ROUND_MS * self._partitions.timeout_factor))
+            await self.restore_points.back_up(int(_LAST_RESTORE_POINT_MS * self._partitions.timeout_factor))
 
     async def _sweep(self) -> None:
-        if self.rounds.is_in_charge:
+        if self.restore_points.is_in_charge:
             try:
-                last = await self.rounds.confirmed_last()
+                last = await self.restore_points.confirmed_last()
                 if last is not None and (count := await self._sweeper.sweep(last)):
                     logger.info("objects_deleted count=%d", count)
             except KafkaError as error:
                 logger.info("sweep_failed error=%s", error)
 
     async def scrub(self) -> None:
-        """Reads samples of the partitions' objects and of the last round."""
+        """Reads samples of the partitions' objects and of the last restore point."""
         await self._inventory.scrub(self._random)
-        await self.rounds.scrub(self._random)
+        await self.restore_points.scrub(self._random)
 
     # --- the status ------------------------------------------------------------------------------------------
 
@@ -344,7 +344,7 @@ class Tiering:
 
     def _report_pins(self) -> None:
         problems = self._partitions.problems
-        if not (self._sweeper.pinned_by and self.rounds.is_in_charge):
+        if not (self._sweeper.pinned_by and self.restore_points.is_in_charge):
             problems.clear("", NONE_ID, ProblemKind.HISTORY_PINNED)
             return
         cluster_ids = shorten(", ".join(sorted(self._sweeper.pinned_by)), 250)

@@ -216,7 +216,7 @@ class Uploader:
         log = self._log
         if old.recovery_offset != self._host.recovery.offset:
             new = await self._adopt(old)
-            # Rounds from before the recovery may have higher generations, and must not settle the objects to come.
+            # Restore points from before the recovery may have higher generations, and must not settle later objects.
             new.generation = max(new.generation, self._host.recovery.offset)
             return new
         if old.is_tiered and old.end_offset < log.log_start_offset:

@@ -43,11 +43,11 @@ def decide_commit_remote_log(image: MetadataImage, command: CommitRemoteLogComma
 
 
 def decide_claim_round(image: MetadataImage, command: ClaimRoundCommand) -> ControllerResult:
-    """Puts the rounds of all brokers into one order. A round's number is the end offset of its metadata."""
+    """Puts the restore points of all brokers into one order. The number of each is the end offset of its metadata."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
-    if not image.round_number == command.replaces < command.number <= image.end_offset:
+    if not image.restore_point_number == command.replaces < command.number <= image.end_offset:
         return refused(ErrorCode.INVALID_UPDATE_VERSION)
     return ControllerResult((MetadataRecord(round=RoundRecord(number=command.number)),), CommandResponse())
 

@@ -1,7 +1,7 @@
 """Plans the metadata of a cluster that is restored from its bucket. Pure, so every machine computes the same.
 
-It gives the round's topics to the new brokers, and then does what `klamm recover` does, as if it had found these
-metadata and a log of each replica in their folders.
+It gives the restore point's topics to the new brokers, and then does what `klamm recover` does, as if it had found
+these metadata and a log of each replica in their folders.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def plan_restore(
 ) -> RecoveryPlan:
     """Plans the metadata of a restored cluster.
 
-    `old` has the metadata of the plan's round. For `users` and `secret`, see `plan_recovery`.
+    `old` has the metadata of the plan's restore point. For `users` and `secret`, see `plan_recovery`.
     """
     cluster_id = plan.cluster_id
     racks = plan.racks
@@ -62,7 +62,7 @@ def plan_restore(
         cluster_id=cluster_id,
         brokers={},
         secret=b"",  # every machine must plan the same, so the first active controller draws the new one
-        # The same round may be restored twice, and the first copy's producers may reach the second.
+        # The same restore point may be restored twice, and the first copy's producers may reach the second.
         next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
         # Clients ignore a leader whose epoch is lower than one that they have seen in that first copy. The recovery
         # adds its margin again, so that all kinds of restore follow the same clock.
@@ -114,7 +114,7 @@ def _restore_notes(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataRe
 
     No client keeps offsets of internal topics, inboxes or ladders. A copy gets its lost records again from its source.
     """
-    round_ends = {(entry.topic_id, entry.partition): entry.end_offset for entry in plan.round.partitions}
+    restore_point_ends = {(entry.topic_id, entry.partition): entry.end_offset for entry in plan.round.partitions}
     for name, topic in sorted(old.topics.items()):
         settings = old.topic_overrides(name)
         if is_internal_topic(name) or settings.get(BINDING) or settings.get(COPY_OF):
@@ -122,7 +122,7 @@ def _restore_notes(old: MetadataImage, plan: RestorePlan) -> Iterator[MetadataRe
         ends = []
         for partition in topic.partitions:
             objects_end = old.remote_log(partition.topic_id_partition).end_offset
-            ends.append(max(round_ends.get((topic.topic_id.bytes, partition.partition), 0), objects_end))
+            ends.append(max(restore_point_ends.get((topic.topic_id.bytes, partition.partition), 0), objects_end))
         setting = with_restore(settings.get(RESTORES, ""), Restore(plan.restored_ms, tuple(ends)))
         yield config_record(CONFIG_RESOURCE_TOPIC, name, RESTORES, setting)
 

@@ -14,14 +14,14 @@ from ...broker.bucket.round_objects import (
     OWNS,
     PINNED_BY,
     REPLACED,
+    RESTORE_POINTS,
     RESTORED_FROM,
-    ROUNDS,
-    RoundName,
+    RestorePointName,
     decode,
     encode,
     image_of,
     named_clusters,
-    round_names,
+    restore_point_names,
 )
 from ...broker.bucket.store import BucketError, Store, UnreadableObjectError
 from ...broker.tiering.cuts import put_checked
@@ -32,23 +32,23 @@ from ...proto.rounds_pb2 import RestorePlan
 
 
 async def list_keys(store: Store, prefix: str) -> list[str]:
-    """Returns the keys of rounds and of the objects beside them."""
-    return [key async for key, _ in store.list(prefix) if f"/{ROUNDS}" in key]
+    """Returns the keys of restore points and of the objects beside them."""
+    return [key async for key, _ in store.list(prefix) if f"/{RESTORE_POINTS}" in key]
 
 
 def shown_time(time_ms: int) -> str:
-    """Formats the time of a round. It is rounded up, so that --at finds the round that it was shown for."""
+    """Formats the time of a restore point. It is rounded up, so that --at finds the one that it was shown for."""
     return datetime.fromtimestamp(-(-time_ms // 1000), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 async def only_cluster(store: Store) -> str:
-    """Returns the id of the one cluster that has rounds and was not taken over.
+    """Returns the id of the one cluster that has restore points and was not taken over.
 
     :raises RecoveryError: there is none, or there are several.
     """
     keys = await list_keys(store, "")
     owners = _owners(keys)
-    names = sorted(round_names(keys), key=lambda name: name.time_ms)
+    names = sorted(restore_point_names(keys), key=lambda name: name.time_ms)
     newest = {owners.get(name.cluster_id, name.cluster_id): name for name in names}
     if not newest:
         raise RecoveryError("the bucket has no restore point of any cluster; check its URL, with the prefix")
@@ -62,17 +62,17 @@ async def only_cluster(store: Store) -> str:
     return next(iter(newest))
 
 
-async def list_rounds(store: Store, cluster_id: str) -> list[RoundName]:
-    """Returns a cluster's rounds, oldest first. They begin with those of the clusters that it has taken over."""
-    keys = await list_keys(store, f"{cluster_id}/{ROUNDS}")
+async def list_restore_points(store: Store, cluster_id: str) -> list[RestorePointName]:
+    """Returns a cluster's restore points, oldest first. They begin with those of the clusters that it took over."""
+    keys = await list_keys(store, f"{cluster_id}/{RESTORE_POINTS}")
     inherited = []
     for owned_id in named_clusters(keys, cluster_id, OWNS):
-        inherited += round_names(await list_keys(store, f"{owned_id}/{ROUNDS}"))
-    return sorted(inherited, key=lambda name: name.time_ms) + round_names(keys)
+        inherited += restore_point_names(await list_keys(store, f"{owned_id}/{RESTORE_POINTS}"))
+    return sorted(inherited, key=lambda name: name.time_ms) + restore_point_names(keys)
 
 
-def newest_number(names: Sequence[RoundName], cluster_id: str) -> int:
-    """Returns the number of the last of these rounds that this cluster has made itself, or 0."""
+def newest_number(names: Sequence[RestorePointName], cluster_id: str) -> int:
+    """Returns the number of the last of these restore points that this cluster has made itself, or 0."""
     return max((name.number for name in names if name.cluster_id == cluster_id), default=0)
 
 
@@ -87,7 +87,7 @@ async def read_plan(store: Store, cluster_id: str) -> RestorePlan:
 
     :raises RecoveryError: the bucket has no such cluster.
     """
-    origins = named_clusters(await list_keys(store, f"{cluster_id}/{ROUNDS}"), cluster_id, RESTORED_FROM)
+    origins = named_clusters(await list_keys(store, f"{cluster_id}/{RESTORE_POINTS}"), cluster_id, RESTORED_FROM)
     if not origins:
         raise RecoveryError(
             f"the bucket has no restored cluster {cluster_id}; give the id that the last restore has printed"
@@ -102,11 +102,11 @@ async def put_plan(store: Store, plan: RestorePlan) -> None:
     :raises BucketError: the bucket has failed, or refuses writes.
     """
     old_id = plan.old_cluster_id
-    earlier_ids = named_clusters(await list_keys(store, f"{old_id}/{ROUNDS}"), old_id, OWNS)
+    earlier_ids = named_clusters(await list_keys(store, f"{old_id}/{RESTORE_POINTS}"), old_id, OWNS)
     with suppress(RecoveryError, UnreadableObjectError):  # the first cluster has no plan
         earlier_ids += _ancestors(await read_plan(store, old_id))
     for earlier_id in sorted(set(earlier_ids)):
-        plan.earlier_ancestors[earlier_id] = newest_number(await list_rounds(store, earlier_id), earlier_id)
+        plan.earlier_ancestors[earlier_id] = newest_number(await list_restore_points(store, earlier_id), earlier_id)
 
     try:
         await put_checked(Bucket(store, plan.cluster_id), f"{plan.cluster_id}/{RESTORED_FROM}{old_id}", encode(plan))
@@ -127,7 +127,7 @@ async def take_over(
 ) -> list[str]:
     """Lets a restored cluster replace an old one, and own its objects. Returns its ancestors that still have no owner.
 
-    :param silence_ms: it first waits until the old cluster's last round is this old
+    :param silence_ms: it first waits until the old cluster's last restore point is this old
     :param old_id: one of its ancestors; by default, the cluster that it was restored from
     :raises RecoveryError: the old one has run since the restore, or belongs to another cluster by now.
     """
@@ -161,13 +161,13 @@ async def take_over(
 async def _require_silence(
     store: Store, cluster_id: str, known_number: int, silence_ms: int, on_wait: Callable[[int], None]
 ) -> None:
-    """Waits until a cluster's last round is `silence_ms` old, and refuses to go on if it has made a new one."""
-    names = round_names(await list_keys(store, f"{cluster_id}/{ROUNDS}"))
+    """Waits until a cluster's last restore point is `silence_ms` old, and refuses to go on if it has made a new one."""
+    names = restore_point_names(await list_keys(store, f"{cluster_id}/{RESTORE_POINTS}"))
     last_ms = max((name.time_ms for name in names), default=0)
     if (wait_ms := min(last_ms + silence_ms - SystemClock().wall_ms(), silence_ms)) > 0:
         on_wait(wait_ms)
         await asyncio.sleep(wait_ms / 1000)
-        names = round_names(await list_keys(store, f"{cluster_id}/{ROUNDS}"))
+        names = restore_point_names(await list_keys(store, f"{cluster_id}/{RESTORE_POINTS}"))
     if newest_number(names, cluster_id) > known_number:
         raise RecoveryError(
             f"the cluster {cluster_id} has run since the restore, up to {shown_time(names[-1].time_ms)}, so it was not "
@@ -176,7 +176,7 @@ async def _require_silence(
 
 
 def _ancestors(plan: RestorePlan) -> dict[str, int]:
-    """Returns the clusters that a restored one descends from, each with the number of its last round at the restore."""
+    """Returns a restored cluster's ancestors, each with the number of its last restore point at the restore."""
     return {**plan.earlier_ancestors, plan.old_cluster_id: plan.newest_number}
 
 

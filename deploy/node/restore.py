@@ -13,7 +13,7 @@ from typing import Final
 
 from ...broker.bucket.bucket import open_store
 from ...broker.bucket.config import REHEARSAL_DIR, BucketConfig
-from ...broker.bucket.round_objects import RoundName, image_of, round_names
+from ...broker.bucket.round_objects import RestorePointName, image_of, restore_point_names
 from ...broker.bucket.store import Store
 from ...broker.config import BrokerConfig
 from ...broker.log.errors import LogDirectoryError
@@ -32,17 +32,17 @@ from ...proto.bucket_url import BucketUrl
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import TopicId
 from ...proto.rounds_pb2 import Round
-from .lineage import list_keys, list_rounds, only_cluster, shown_time, take_over, topics_with_history
+from .lineage import list_keys, list_restore_points, only_cluster, shown_time, take_over, topics_with_history
 from .restore_check import check_restore
 from .restoring import Machine, Restored
 from .survey import load_roles
 
 _SILENCE_MS: Final = 30_000
-"""Three times the usual interval of rounds."""
+"""Three times the usual interval of restore points."""
 
 
 class LoginsNeededError(Exception):
-    """The round has users or ACLs, and the local cluster that it would go into is open to everyone."""
+    """The restore point has users or ACLs, and the local cluster that it would go into is open to everyone."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,9 +63,9 @@ class RestoreOptions:
     is_rehearsal: bool
     take_over: bool
     take_over_for: str | None
-    old_is_down: bool  # take over without waiting to see whether the old cluster still makes rounds
+    old_is_down: bool  # take over without waiting to see whether the old cluster still makes restore points
     is_testing: bool
-    age_ms_max: int | None = None  # of the round that is checked
+    age_ms_max: int | None = None  # of the restore point that is checked
     allows_open: bool = False  # --no-secure
     is_open_local_cluster: bool = False
     users: Sequence[str] = ()  # the logins of a secure local cluster, written as for --add-scram
@@ -76,7 +76,7 @@ def run_restore(options: RestoreOptions) -> int:
 
     Returns the exit code: 0 for success, 1 for a refusal or a failure, and 2 for a wrong option or configuration.
 
-    :raises LoginsNeededError: the round needs a secure local cluster
+    :raises LoginsNeededError: the restore point needs a secure local cluster
     """
     try:
         roles = [load_roles(file) for file in dict.fromkeys(options.config_files)]
@@ -152,7 +152,9 @@ async def _run(machine: Machine, options: RestoreOptions) -> None:
 
 
 async def _list(store: Store, cluster_id: str | None) -> None:
-    names = await list_rounds(store, cluster_id) if cluster_id else round_names(await list_keys(store, ""))
+    names = (
+        await list_restore_points(store, cluster_id) if cluster_id else restore_point_names(await list_keys(store, ""))
+    )
     for name in names:
         print(name.cluster_id, shown_time(name.time_ms))
 
@@ -176,7 +178,7 @@ async def _check(store: Store, options: RestoreOptions) -> None:
 
 
 async def _restore(machine: Machine, options: RestoreOptions) -> Restored:
-    def skipped(name: RoundName, error: Exception) -> None:
+    def skipped(name: RestorePointName, error: Exception) -> None:
         time = shown_time(name.time_ms)
         print(f"The restore point of {time} is not complete ({error}). Trying the one before.", flush=True)
 
@@ -281,7 +283,7 @@ def _describe_held_back(state: Round, image: MetadataImage) -> None:
             print(
                 f"The backup of {name} was held back, so it lacks the records after {shown_time(entry.held_since_ms)}."
             )
-    # The next round may have followed within the same second.
+    # The next restore point may have followed within the same second.
     whole_time = datetime.fromtimestamp(state.whole_time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     print("If a program wrote its results there without a transaction, they are lost, but its input may count as done.")
     print("Either reset its group's offsets, or go back to the last restore point in which nothing was held back.")

@@ -1,4 +1,4 @@
-"""Reads a round as a restore would, and writes nothing. This is the work of `klamm restore URL --check`."""
+"""Reads a restore point as a restore would, and writes nothing. This is the work of `klamm restore URL --check`."""
 
 from __future__ import annotations
 
@@ -7,40 +7,42 @@ from typing import Final
 from ...broker.bucket.bucket import Bucket
 from ...broker.bucket.object_list import ObjectList
 from ...broker.bucket.objects import LOGS, cluster_of
-from ...broker.bucket.round_objects import RoundName, decode, image_of
+from ...broker.bucket.round_objects import RestorePointName, decode, image_of
 from ...broker.bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ...broker.tiering.restored_logs import RestoredPartition, write_logs
 from ...controller.active_controller import new_cluster_id
 from ...controller.recovery.plan import RecoveryError
 from ...proto.identifiers import TopicId, TopicIdPartition
 from ...proto.rounds_pb2 import RestorePlan, Round
-from .lineage import list_rounds, shown_time
+from .lineage import list_restore_points, shown_time
 
 _ATTEMPTS: Final = 3
 
 
 async def check_restore(store: Store, cluster_id: str, at_ms: int | None = None) -> Round:
-    """Checks the newest round up to `at_ms`, and returns it. Unlike a restore, it does not settle for an older one.
+    """Checks the newest restore point up to `at_ms`, and returns it. Unlike a restore, it accepts no older one.
 
-    :raises RecoveryError: there is no such round, or it is incomplete.
+    :raises RecoveryError: there is no such restore point, or it is incomplete.
     :raises BucketError: the bucket has failed.
     """
-    failures: dict[RoundName, str] = {}
-    for _ in range(_ATTEMPTS):  # a running cluster may replace the round while it is being read
-        names = [name for name in await list_rounds(store, cluster_id) if at_ms is None or name.time_ms <= at_ms]
+    failures: dict[RestorePointName, str] = {}
+    for _ in range(_ATTEMPTS):  # a running cluster may replace the restore point while it is being read
+        names = [
+            name for name in await list_restore_points(store, cluster_id) if at_ms is None or name.time_ms <= at_ms
+        ]
         if not names:
             raise RecoveryError(f"the bucket has no such restore point of the cluster {cluster_id}; see --list")
         name = names[-1]
         if name in failures:
             break
         try:
-            return await _read_round(store, name)
+            return await _read_restore_point(store, name)
         except UnreadableObjectError as error:
             failures[name] = str(error)
     raise RecoveryError(f"the restore point of {shown_time(name.time_ms)} is not complete: {failures[name]}")
 
 
-async def _read_round(store: Store, name: RoundName) -> Round:
+async def _read_restore_point(store: Store, name: RestorePointName) -> Round:
     state = decode(Round, name.key, await store.get(name.key))
     image = image_of(state)
     bucket = Bucket(store, new_cluster_id())

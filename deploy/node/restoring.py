@@ -1,9 +1,9 @@
-"""Fills the empty folders of the nodes on this machine from a round in the bucket (rules B13 and B14).
+"""Fills the empty folders of the nodes on this machine from a restore point in the bucket (rules B13 and B14).
 
 It can be interrupted at any point, and run again:
 
     1. each broker's folders get a file that keeps it from starting, and that lets the next restore empty them
-    2. the logs are written. If an object is missing or damaged, this begins again with the round before
+    2. the logs are written. If an object is missing or damaged, this begins again with the restore point before
     3. the plan is put into the bucket, below the new cluster's prefix, where other machines find it
     4. the controllers get the metadata, as in `klamm recover`
     5. the files of step 1 are removed
@@ -20,11 +20,11 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from ...broker.bucket.round_objects import (
-    ROUNDS,
-    RoundName,
+    RESTORE_POINTS,
+    RestorePointName,
     decode,
     image_of,
-    round_names,
+    restore_point_names,
 )
 from ...broker.bucket.store import Store, UnreadableObjectError
 from ...broker.config import BrokerConfig
@@ -55,7 +55,7 @@ from ...controller.recovery.restore_plan import log_dir_id, plan_restore
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicId, worker_ids
 from ...proto.rounds_pb2 import RestorePlan, Round
-from .lineage import list_keys, list_rounds, newest_number, only_cluster, put_plan, read_plan, shown_time
+from .lineage import list_keys, list_restore_points, newest_number, only_cluster, put_plan, read_plan, shown_time
 from .survey import controller_folder
 
 
@@ -76,7 +76,8 @@ class Machine:
     controllers: Sequence[tuple[ControllerConfig, DurableFiles]]
     is_for_tests: bool = False
     users: Sequence[ScramCredential] = ()  # they get these passwords; only if all controllers are on this machine
-    check_metadata: Callable[[MetadataImage], None] = lambda _: None  # raises to refuse a round before it is written
+    # It raises to refuse a restore point before that is written.
+    check_metadata: Callable[[MetadataImage], None] = lambda _: None
     other_worker_count: int | None = None  # num.workers on other machines; None: as on this one
 
     async def restore(
@@ -86,9 +87,9 @@ class Machine:
         at_ms: int | None = None,
         racks: Mapping[int, str] | None = None,
         left_out: Collection[str] = (),
-        on_skipped: Callable[[RoundName, Exception], None] = lambda *_: None,
+        on_skipped: Callable[[RestorePointName, Exception], None] = lambda *_: None,
     ) -> Restored:
-        """Restores the newest complete round up to `at_ms`. `racks` has the brokers of other machines, by id.
+        """Restores the newest complete restore point up to `at_ms`. `racks` has the brokers of other machines, by id.
         The topics `left_out` come back without their records.
 
         :raises RecoveryError: there is none, or a folder has data.
@@ -100,9 +101,9 @@ class Machine:
         workers = self._plan_workers(racks)
         self._require_empty(workers)
         cluster_id = cluster_id or await only_cluster(self.store)
-        tried = set[RoundName]()
-        while True:  # a cluster that still runs makes new rounds and deletes old ones
-            names = await list_rounds(self.store, cluster_id)
+        tried = set[RestorePointName]()
+        while True:  # a cluster that still runs makes new restore points and deletes old ones
+            names = await list_restore_points(self.store, cluster_id)
             usable = [name for name in names if name not in tried and (at_ms is None or name.time_ms <= at_ms)]
             if not usable:
                 wanted = "complete restore point" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
@@ -166,7 +167,7 @@ class Machine:
     async def join(self, cluster_id: str) -> Restored:
         """Restores further nodes of the new cluster with this id. It raises the errors of `restore`."""
         plan = await read_plan(self.store, cluster_id)
-        if round_names(await list_keys(self.store, f"{cluster_id}/{ROUNDS}")):
+        if restore_point_names(await list_keys(self.store, f"{cluster_id}/{RESTORE_POINTS}")):
             raise RecoveryError(f"the cluster {cluster_id} has already run; add an empty node to it in the usual way")
         if others := [config.node_id for config, _ in self.brokers if config.node_id not in plan.racks]:
             raise RecoveryError(f"the first restore was not told of broker {others[0]}; start that one empty")

@@ -118,7 +118,7 @@ def lost_seconds(cluster: LocalCluster) -> Iterator[None]:
     """Restores the cluster, at its old addresses, to how it was before the block."""
     assert cluster.bucket_url is not None
     bucket = cluster.bucket_url.removeprefix("file://")
-    cluster.stop()  # which makes a last round
+    cluster.stop()  # which makes a last restore point
     saved = shutil.copytree(bucket, f"{bucket}-saved")
     cluster.start()
     yield
@@ -294,10 +294,10 @@ KNOWN_SKIP = pytest.mark.xfail(
 @pytest.mark.rules("51")
 @pytest.mark.parametrize("is_restarted", [pytest.param(False, marks=KNOWN_SKIP), True], ids=["running", "restarted"])
 @pytest.mark.usefixtures("needs_java")
-def test_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_round_lacked(
+def test_consumers_of_all_libraries_skip_nothing_in_a_topic_that_the_restore_point_lacked(
     is_restarted: bool, tmp_path: Path
 ) -> None:
-    """The round lacks the groups' offsets too. With "latest", each group would start at the end, like any new one."""
+    """The restore point lacks the groups' offsets too. With "latest", each would start at the end, like a new group."""
     with ExitStack() as stack:
         cluster = stack.enter_context(LocalCluster(1, 1, combined=True, bucket=True, settings=SETTINGS))
         with lost_seconds(cluster):

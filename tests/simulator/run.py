@@ -158,7 +158,8 @@ class Run:
         deadline = loop.time() + _HEALED_WITHIN_S
         while (lacking := self.oracles.healed()) is not None:
             self._check()
-            # A round needs many calls in a row, so the status may rightly report a bucket that fails half of them.
+            # A restore point needs many calls in a row, so the status may rightly report a bucket that fails half of
+            # them.
             is_about_bucket = any(f" reports {kind} " in lacking for kind in _BUCKET_PROBLEMS)
             if is_about_bucket and loop.time() > deadline - _HEALED_WITHIN_S / 2:
                 self.world.bucket.heal()

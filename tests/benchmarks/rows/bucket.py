@@ -21,7 +21,7 @@ from harness.slow_proxy import slow_proxy
 from klamm.client import Admin, NewTopic
 
 DELAY_MS: Final = 200
-ROUND_SECONDS: Final = 11
+RESTORE_POINT_SECONDS: Final = 11
 """Within this time, the bucket gets a copy of every record."""
 _OBJECT_RECORDS: Final = 34_000  # fewer wait for others to share their object
 _TIERED: Final = {"remote.storage.enable": "true"}
@@ -71,7 +71,7 @@ def replace_replica(work: Work) -> Iterator[Sample]:
             if has_bucket:
                 topic, least = Topic(it.servers, "moved"), it.count(300_000) - _OBJECT_RECORDS
                 loads.wait_until(lambda: topic.offsets(EARLIEST_PENDING)[0] >= least, what="the uploads", poll_s=0.2)
-                time.sleep(ROUND_SECONDS)
+                time.sleep(RESTORE_POINT_SECONDS)
             with _processor_time(it) as seconds:
                 began = time.monotonic()
                 admin.alter_partition_reassignments({("moved", 0): [1, 3]})
@@ -93,7 +93,7 @@ def producer_cost(work: Work) -> Iterator[Sample]:
         topic, count = it.topic(PARTITIONS, 3), it.count(500_000)
         with _processor_time(it) as seconds:
             perf_tools.produce(it.servers, topic, count)
-            time.sleep(ROUND_SECONDS * has_bucket)
+            time.sleep(RESTORE_POINT_SECONDS * has_bucket)
         loads.check_count(it.servers, topic, PARTITIONS, count)
         yield Sample("processor time", seconds() / (count * perf_tools.RECORD_SIZE / 1e9), "CPU s/GB")
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from klamm.broker.bucket.object_list import ObjectList
 from klamm.broker.bucket.objects import LOGS, Name, blocks_of
-from klamm.broker.bucket.round_objects import round_names, round_of_tail
+from klamm.broker.bucket.round_objects import restore_point_names, restore_point_of_tail
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.membership.metadata_store import read_newest_copy
 from klamm.cluster.process.file_system import RealFileSystem
@@ -61,10 +61,14 @@ class BucketChecker(HistoryChecker):
         listed = {each.key for found in lists for each in found.objects}
         stored = {each.key async for each in store.list("")}
         self.report.counts["objects"] = len(stored)
-        *old_rounds, newest = round_names(stored)  # with no retention of backups, it needs no earlier one
-        orphans = [f"{key} (listed, but missing)" for key in listed - stored] + [each.key for each in old_rounds]
+        *old_restore_points, newest = restore_point_names(
+            stored
+        )  # with no retention of backups, it needs no earlier one
+        orphans = [f"{key} (listed, but missing)" for key in listed - stored] + [
+            each.key for each in old_restore_points
+        ]
         for key in stored - listed:
-            if (number := round_of_tail(key)) is not None:
+            if (number := restore_point_of_tail(key)) is not None:
                 orphans += [key] if number < newest.number else []
             elif f"/{LOGS}" in key:
                 name = Name.of(key)

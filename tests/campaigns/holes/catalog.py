@@ -203,7 +203,7 @@ OF_KLAMM: Final = (
         '.get(_ALLOW_DEFAULT, "true")',
     ),
     Hole("45-internal-topics", "cluster/security/command_permissions.py", "is_internal_topic(created.name)", "False"),
-    Hole("49-secret-in-bucket", "broker/tiering/rounds.py", "remove_secret(record)", "pass"),
+    Hole("49-secret-in-bucket", "broker/tiering/restore_points.py", "remove_secret(record)", "pass"),
     Hole("49-token-of-other-cluster", "broker/security/login_token.py", "cluster_id.encode() + ", ""),
     Hole(
         "49-token-lifetime",
@@ -215,7 +215,7 @@ OF_KLAMM: Final = (
     Hole("51-table-folders", "tables/iceberg/catalog.py", "table_folder.mkdir(mode=0o700, ", "table_folder.mkdir("),
     Hole("52-unknown-author", "migration/group_settings.py", "safe_to_copy(settings)", "settings"),
     Hole("52-named-author", "cluster/security/settings_access.py", "if names_author(resource, config):", "if False:"),
-    Hole("53-open-transaction", "broker/tiering/rounds.py", "bool(self._error or self._held_back)", "False"),
+    Hole("53-open-transaction", "broker/tiering/restore_points.py", "bool(self._error or self._held_back)", "False"),
     Hole("54-download-quota", "broker/bucket/downloads.py", "if requester.user:", "if False:"),
     Hole("55-other-queue", "tasks/dramatiq.py", "queues <= {message.queue_name}", "True"),
     Hole(

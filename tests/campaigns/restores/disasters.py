@@ -21,7 +21,7 @@ from campaigns.restores.clients import Clients
 from campaigns.restores.copier import REFRESH_S
 from campaigns.restores.history import SECOND, Disaster, Kind
 from campaigns.restores.programs import BALANCES, DEAD_JOBS, DEAD_ORDERS, INVOICES, JOBS, ORDERS, RECEIPTS, now
-from campaigns.restores.sites import REGISTRY, ROUND_S, Site, wait_until
+from campaigns.restores.sites import BACKUP_INTERVAL_S, REGISTRY, Site, wait_until
 from campaigns.workload import say
 
 _LAGGING: Final = (INVOICES, JOBS, ORDERS, RECEIPTS, SCHEMAS_TOPIC, f"{JOBS}.ladder", DEAD_JOBS, BALANCES, DEAD_ORDERS)
@@ -42,9 +42,9 @@ class Disasters:
         self._lagging_file = folder / "lagging"
 
     def restore(self) -> None:
-        """Deletes all disks of the primary at any moment between two rounds, and restores it at the same addresses."""
+        """Deletes all disks of the primary between two restore points, and restores it at the same addresses."""
         primary = self._clients.primary
-        time.sleep(self._random.uniform(0, ROUND_S))
+        time.sleep(self._random.uniform(0, BACKUP_INTERVAL_S))
         say("restoring the primary from its bucket")
         primary.kill()
         struck_at = now()

@@ -20,7 +20,7 @@ from klamm.deploy.machine.security_files import ADMIN, APP
 from campaigns.restores import programs
 
 PARTITIONS: Final = 2
-ROUND_S: Final = 3
+BACKUP_INTERVAL_S: Final = 3
 REGISTRY: Final = "registry-1"
 _WAIT_S_MAX: Final = 90
 _POLL_S: Final = 0.3
@@ -28,7 +28,7 @@ _SETTINGS: Final = {
     "auto.create.topics.enable": "false",
     "offsets.topic.num.partitions": PARTITIONS,
     "transaction.state.log.num.partitions": PARTITIONS,
-    "remote.log.backup.interval.ms": 1000 * ROUND_S,
+    "remote.log.backup.interval.ms": 1000 * BACKUP_INTERVAL_S,
     "log.retention.check.interval.ms": 3000,
     "log.cleaner.backoff.ms": 3000,
     "group.min.session.timeout.ms": programs.SESSION_MS,

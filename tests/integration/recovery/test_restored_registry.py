@@ -74,7 +74,7 @@ def test_a_running_registry_follows_a_restore_from_the_bucket() -> None:
         try:
             await store.start()
             await configure(store, "kept")
-            await asyncio.to_thread(cluster.stop)  # this makes a round
+            await asyncio.to_thread(cluster.stop)  # this makes a restore point
             backed_up_at = datetime.now(UTC)
             await asyncio.to_thread(cluster.start)
             await configure(store, "lost")

@@ -20,7 +20,7 @@ from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.samples import sample
 from harness.waiting import WAIT_MS
-from klamm.broker.bucket.round_objects import RoundName, decode, encode, image_of, remove_secret
+from klamm.broker.bucket.round_objects import RestorePointName, decode, encode, image_of, remove_secret
 from klamm.broker.config import BROKER_DEFINITION
 from klamm.broker.security.login_token import LoginTokens
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
@@ -51,7 +51,7 @@ SETTINGS = {
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    """A cluster with a marker in every sensitive setting, and a round that was made after that."""
+    """A cluster with a marker in every sensitive setting, and a restore point that was made after that."""
     with closing(LocalCluster(1, 1, combined=True, secure=True, bucket=True, settings=SETTINGS)) as cluster:
         with patch.object(security_files, "broker_config", file_with_secrets):
             cluster.start()
@@ -61,7 +61,7 @@ def cluster() -> Iterator[LocalCluster]:
             admin.alter_configs([ConfigResource("BROKER", "", {"metric.reporters": f"https://ann:{MARKER}@host"})])
             admin.set_password("bob", MARKER)
             admin.create_topics([NewTopic("orders", 1, 1)])
-        cluster.wait_until(lambda: "orders" in image_of(newest_round(cluster)).topics)
+        cluster.wait_until(lambda: "orders" in image_of(newest_restore_point(cluster)).topics)
         yield cluster
 
 
@@ -91,9 +91,9 @@ def bucket_of(cluster: LocalCluster) -> Path:
     return Path(str(cluster.bucket_url).removeprefix("file://"))
 
 
-def newest_round(cluster: LocalCluster) -> Round:
-    rounds = [path for path in bucket_of(cluster).rglob("round-*") if path.name.endswith(("full", "next"))]
-    return decode(Round, "round", max(rounds).read_bytes()) if rounds else Round()
+def newest_restore_point(cluster: LocalCluster) -> Round:
+    restore_points = [path for path in bucket_of(cluster).rglob("round-*") if path.name.endswith(("full", "next"))]
+    return decode(Round, "round", max(restore_points).read_bytes()) if restore_points else Round()
 
 
 def contents(paths: Iterable[Path]) -> bytes:
@@ -150,7 +150,7 @@ def accepts_tokens_from(image: MetadataImage, cluster: LocalCluster) -> bool:
 @pytest.mark.hole("49-secret-in-bucket")
 def test_the_bucket_has_no_secret(cluster: LocalCluster) -> None:
     assert_has_no_secret(contents(bucket_of(cluster).rglob("*")), cluster)
-    stored = image_of(newest_round(cluster))
+    stored = image_of(newest_restore_point(cluster))
     assert not stored.secret
     assert stored.scram_credentials == image_in_nodes(cluster).scram_credentials
 
@@ -225,9 +225,9 @@ def test_clients_carry_on_when_the_secret_is_replaced(cluster: LocalCluster, tmp
 
 
 def bucket_with_metadata(cluster: LocalCluster, folder: Path) -> str:
-    """Writes a round with the cluster's metadata, but without its topics. Returns the bucket's URL."""
+    """Writes a restore point with the cluster's metadata, but without its topics. Returns the bucket's URL."""
     image = replace(image_in_nodes(cluster), topics={}, topic_names={}, remote_logs={})
-    name = RoundName(str(image.cluster_id), image.end_offset, time_ms=1, is_full=True)
+    name = RestorePointName(str(image.cluster_id), image.end_offset, time_ms=1, is_full=True)
     path = folder / "bucket" / name.key
     path.parent.mkdir(parents=True)
     records = list(image.to_records())

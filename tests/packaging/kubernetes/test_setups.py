@@ -71,17 +71,19 @@ def serves_the_renewed_certificate(namespace: Namespace, pod: str) -> bool:
 
 
 def wait_for_the_backup(namespace: Namespace) -> None:
-    """Waits for a round that begins after this call."""
+    """Waits for a restore point that begins after this call."""
     start = time.monotonic()
 
-    def has_a_new_round() -> bool:
-        namespace.run_in("events-0", "date | klamm produce other --create-topic")  # an idle cluster makes no rounds
+    def has_a_new_restore_point() -> bool:
+        namespace.run_in(
+            "events-0", "date | klamm produce other --create-topic"
+        )  # an idle cluster makes no restore points
         age_s = int(time.monotonic() - start)
         return "IS-NEW" in namespace.run_in(
             "events-0", f"if {RESTORE} --check --max-age {age_s}s; then echo IS-NEW; fi"
         )
 
-    eventually(has_a_new_round)
+    eventually(has_a_new_restore_point)
 
 
 def test_own_certificates_are_renewed_and_lost_volumes_are_noticed(namespace: Namespace) -> None:

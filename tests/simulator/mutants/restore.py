@@ -1,4 +1,4 @@
-"""Bugs in the rounds of a cluster's backup, and in `klamm restore` from a bucket."""
+"""Bugs in the restore points of a cluster's backup, and in `klamm restore` from a bucket."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _mutant(name: str, does: str, breaks: str, *changes: Change, rule: int | str
 MUTANTS: Final = (
     _mutant(
         "each_broker_cuts_in_its_own_time",
-        "Each broker takes the ends of a round when it is asked, while commits go on.",
+        "Each broker takes the ends of a restore point when it is asked, while commits go on.",
         "A transaction has its marker in one partition, and is aborted in another.",
         _NO_HOLD,
         _NO_WAIT,
@@ -36,26 +36,26 @@ MUTANTS: Final = (
     ),
     _mutant(
         "cut_in_order_while_commits_go_on",
-        "A round takes the committed offsets before the other ends, but holds no commit.",
+        "A restore point takes the committed offsets before the other ends, but holds no commit.",
         "A transaction comes back without its offsets.",
         _NO_HOLD,
         _NO_WAIT,
     ),
     _mutant(
         "cut_does_not_wait_for_markers",
-        "A round holds new commits, but does not wait for those that are decided.",
+        "A restore point holds new commits, but does not wait for those that are decided.",
         "Their markers are in some partitions only.",
         _NO_WAIT,
     ),
     _mutant(
         "offsets_cut_after_the_records",
-        "A round takes the committed offsets when it reads the tails.",
+        "A restore point takes the committed offsets when it reads the tails.",
         "A group is past the end of its partition, and skips the records that get these offsets.",
         rewrite(Cuts, "_put_tail", ("end_offset=cut.ends[key]", f"end_offset={_LATE_OFFSETS}")),
     ),
     _mutant(
         "starts_cut_after_the_ends",
-        "A round takes the log starts when it reads the tails.",
+        "A restore point takes the log starts when it reads the tails.",
         "A delayed record that has moved on since the cut is neither here nor there.",
         rewrite(
             Cuts,
@@ -71,7 +71,7 @@ MUTANTS: Final = (
     ),
     _mutant(
         "restore_fences_nobody",
-        "A restore leaves the transactional ids as the round has them.",
+        "A restore leaves the transactional ids as the restore point has them.",
         "An old producer commits the rest of a transaction whose beginning was aborted.",
         rewrite(restored_logs, "_fence_producers", ("in replay.found.items()", "in ()")),
     ),
@@ -85,14 +85,14 @@ MUTANTS: Final = (
     _mutant(
         "epochs_jump_by_a_fixed_margin",
         "The new leader epochs do not depend on the time of the restore.",
-        "A second restore of the same round hands out the epochs of the first.",
+        "A second restore of the same restore point hands out the epochs of the first.",
         rewrite(Machine, "restore", ("plan.restored_ms = SystemClock().wall_ms()", "plan.restored_ms = state.time_ms")),
         rule=51,
     ),
     _mutant(
-        "sweep_goes_by_the_newest_round",
-        "The sweep deletes the objects that the newest round does not need.",
-        "The older rounds that are kept for `--at` need them.",
+        "sweep_goes_by_the_newest_restore_point",
+        "The sweep deletes the objects that the newest restore point does not need.",
+        "The older restore points that are kept for `--at` need them.",
         rewrite(Sweeper, "sweep", ("await oldest_image(bucket, kept) or last.image", "last.image")),
     ),
     _mutant(

@@ -1,4 +1,4 @@
-"""Restores every round that reaches the bucket, and checks that the cluster could have had that state (rule B14).
+"""Restores every restore point in the bucket, and checks that the cluster could have had that state (rule B14).
 
 It also watches under which prefixes each cluster puts and deletes (rule B13).
 """
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from harness.fake_file_system import FakeFileSystem
 from klamm.broker.bucket.object_list import ObjectList
-from klamm.broker.bucket.round_objects import RoundName, decode, round_names
+from klamm.broker.bucket.round_objects import RestorePointName, decode, restore_point_names
 from klamm.broker.bucket.store import DamagedObjectError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
@@ -47,7 +47,7 @@ class State:
 
     records: defaultdict[TopicPartition, dict[int, Record]] = field(default_factory=lambda: defaultdict(dict))
     ends: dict[TopicPartition, int] = field(default_factory=dict)
-    round_ends: dict[TopicPartition, int] = field(default_factory=dict)  # without what the restore has appended
+    restore_point_ends: dict[TopicPartition, int] = field(default_factory=dict)  # without what the restore has appended
     noted_ends: dict[TopicPartition, int] = field(default_factory=dict)
     leader_epoch: int = 0  # of `PLAIN`
     held_since_ms: dict[TopicPartition, int] = field(default_factory=dict)
@@ -55,14 +55,14 @@ class State:
     def values(self, partition: TopicPartition) -> list[bytes]:
         return [value or b"" for _, value in self.records[partition].values()]
 
-    def committed_offsets(self, *, as_in_round: bool = False) -> dict[bytes, int]:
-        """By group. Each commits for `PLAIN` alone. `as_in_round`: before the restore has lowered them."""
+    def committed_offsets(self, *, as_in_restore_point: bool = False) -> dict[bytes, int]:
+        """By group. Each commits for `PLAIN` alone. `as_in_restore_point`: before the restore has lowered them."""
         offsets = {}
         for name in [each for each in self.records if each.topic == "__consumer_offsets"]:
             for position, (key, value) in self.records[name].items():
                 if key and value and key[:2] in (b"\0\0", b"\0\1"):
                     (offset,) = struct.unpack_from(">q", value, 2)
-                    if not as_in_round or position < self.round_ends[name]:
+                    if not as_in_restore_point or position < self.restore_point_ends[name]:
                         offsets[key[4 : 4 + key[3]]] = offset
         return offsets
 
@@ -78,9 +78,9 @@ class RestoreOracle:
         self.delayed_ms: dict[bytes, int] = {}
         self.aborted: set[bytes] = set()
         self.prefixes: dict[str, tuple[str, ...]] = {}  # by host: its own, and those that it has taken over
-        self.complete: list[RoundName] = []  # those that were intact, and the newest, when they arrived
+        self.complete: list[RestorePointName] = []  # those that were intact, and the newest, when they arrived
         self.held_back_count = 0  # of restores
-        self._seen: set[RoundName] = set()
+        self._seen: set[RestorePointName] = set()
         self._bucket.on_call = self._called
 
     def _called(self, kind: str, key: str) -> None:
@@ -89,10 +89,10 @@ class RestoreOracle:
         if allowed and kind in ("put", "delete") and not key.startswith(allowed if kind == "delete" else allowed[0]):
             self.findings.report("B13", f"{process} has called {kind} for {key}, which is another cluster's")
 
-    async def check_new_rounds(self, cluster_id: str) -> None:
-        """With each new round it also restores the oldest that is left, which the sweep must have spared."""
+    async def check_new_restore_points(self, cluster_id: str) -> None:
+        """With each new restore point it also restores the oldest that is left, which the sweep must have spared."""
         objects = dict(self._bucket.objects)
-        names = [each for each in round_names(objects) if each.cluster_id == cluster_id]
+        names = [each for each in restore_point_names(objects) if each.cluster_id == cluster_id]
         is_new = bool(names) and names[-1].number > max((each.number for each in self._seen), default=-1)
         self._seen.update(names)
         if is_new:
@@ -104,10 +104,10 @@ class RestoreOracle:
             for name in dict.fromkeys((names[-1], next(each for each in self.complete if each in names))):
                 self.check(await self.state_of(name, objects), name)
 
-    async def state_of(self, name: RoundName, objects: dict[str, bytes]) -> State:
-        """Restores this round on one broker, from a copy of the bucket."""
+    async def state_of(self, name: RestorePointName, objects: dict[str, bytes]) -> State:
+        """Restores this restore point on one broker, from a copy of the bucket."""
         bucket, disk, state, reasons = SimulatedBucket(), FakeFileSystem(), State(), list[Exception]()
-        others = {each.key for each in round_names(objects) if each != name}
+        others = {each.key for each in restore_point_names(objects) if each != name}
         bucket.objects, bucket.delay_s = {key: data for key, data in objects.items() if key not in others}, 0
         config = self._world.broker_config(1)
         try:
@@ -117,7 +117,7 @@ class RestoreOracle:
             raise Breach("B14", f"{name.key} cannot be restored: {reasons}") from None
         for entry in plan.round.partitions:
             partition = TopicPartition(image.topic_names[TopicId(bytes=entry.topic_id)], entry.partition)
-            state.round_ends[partition] = entry.end_offset
+            state.restore_point_ends[partition] = entry.end_offset
             if restores := image.restores(partition.topic):
                 state.noted_ends[partition] = restores[-1].end_of(entry.partition)
             if entry.held_since_ms:
@@ -132,7 +132,7 @@ class RestoreOracle:
         await manager.shutdown(clean=False)
         return state
 
-    def check(self, state: State, name: RoundName) -> None:
+    def check(self, state: State, name: RestorePointName) -> None:
         def require(condition: object, text: str) -> None:
             if not condition:
                 raise Breach("B14", f"after a restore of {name.key}, {text}")
@@ -141,7 +141,7 @@ class RestoreOracle:
             found = state.records[partition].get(offset, (None, value))[1]
             require(found == value, f"offset {offset} of {partition} has {found!r}, and not {value!r}")
         found_in = [sorted(each for each in state.values(partition) if b"-" in each) for partition in WRITTEN]
-        committed, offsets = set(found_in[0]), state.committed_offsets(as_in_round=True)
+        committed, offsets = set(found_in[0]), state.committed_offsets(as_in_restore_point=True)
         torn = {each for one in found_in for each in one if any(other.count(each) != 1 for other in found_in)}
         require(not torn, f"the transactions {sorted(torn)} are torn")
         require(not committed & self.aborted, f"the aborted transactions {committed & self.aborted} are visible")
@@ -168,7 +168,7 @@ class RestoreOracle:
         require(not lost, f"the delayed records {lost} are lost")
         self.check_ends(state, name)
 
-    def check_ends(self, state: State, name: RoundName) -> None:
+    def check_ends(self, state: State, name: RestorePointName) -> None:
         """The noted ends lie between the last record and the first new one, and no group is beyond them (rule 51)."""
         for partition in (*WRITTEN, LATEST):
             noted_end = state.noted_ends.get(partition, -1)

@@ -7,21 +7,21 @@ import time
 from typing import Any
 
 import pytest
-from klamm.broker.bucket.round_objects import OWNS, round_names
+from klamm.broker.bucket.round_objects import OWNS, restore_point_names
 from klamm.client import ConfigResource
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import take_over
 from klamm.proto.errors import PolicyViolationError
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.worlds.bucket_backup import Cluster, numbered, run
-from simulator.worlds.restore import empty_cluster, machine_of, rounds_of, start
+from simulator.worlds.restore import empty_cluster, machine_of, restore_points_of, start
 from simulator.worlds.tiered_topic import TIERED, T
 
 NO_UPLOADS = {"remote.log.copy.disable": "true", "local.retention.bytes": "-2"}
 
 
 def id_of(cluster: Cluster) -> str:
-    return rounds_of(cluster.world)._bucket.prefix.removesuffix("/")
+    return restore_points_of(cluster.world)._bucket.prefix.removesuffix("/")
 
 
 def keys_under(cluster: Cluster, prefix: str) -> list[str]:
@@ -57,7 +57,7 @@ async def restore_beside(cluster: Cluster) -> Cluster:
 @pytest.mark.job("recovery", keep=1)
 @pytest.mark.parametrize("first_try", ["too late", "too early"])
 def test_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 0)
 
     async def scenario(first: Cluster) -> None:
         early_ms = time.time_ns() // 1_000_000
@@ -70,7 +70,7 @@ def test_a_take_over_leaves_time_for_a_second_try(first_try: str, monkeypatch: p
 
         third = await replace(second, at_ms=wanted_ms)
         await asyncio.sleep(65)
-        assert {name.cluster_id for name in round_names(third.bucket.objects)} == {id_of(third)}
+        assert {name.cluster_id for name in restore_point_names(third.bucket.objects)} == {id_of(third)}
         assert await third.values() == numbered(range(30))
 
     run(scenario, retention_ms=30_000)
@@ -173,14 +173,14 @@ def test_a_tiered_topic_can_be_left_out_of_a_second_restore() -> None:
     run(scenario)
 
 
-def test_the_old_rounds_stay_if_the_time_of_the_take_over_is_unknown() -> None:
+def test_the_old_restore_points_stay_if_the_time_of_the_take_over_is_unknown() -> None:
     async def scenario(first: Cluster) -> None:
         await write_history(first)
         first_id = id_of(first)
         second = await replace(first)
         await second.bucket.put(f"{id_of(second)}/{OWNS}{first_id}", b"")
         keys = keys_under(second, first_id)
-        assert round_names(keys)
+        assert restore_point_names(keys)
 
         await asyncio.sleep(65)
         assert keys_under(second, first_id) == keys

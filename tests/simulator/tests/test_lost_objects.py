@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from klamm.broker.bucket.round_objects import round_names
+from klamm.broker.bucket.round_objects import restore_point_names
 from klamm.client import AsyncProducer, ConfigResource
 from klamm.controller.recovery.plan import RecoveryError
 from klamm.deploy.node.lineage import only_cluster
 from klamm.deploy.node.restore_check import check_restore
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.worlds.bucket_backup import Cluster, numbered, run
-from simulator.worlds.restore import as_client, rounds_of
+from simulator.worlds.restore import as_client, restore_points_of
 from simulator.worlds.tiered_topic import TIERED, T
 
 SMALL_SEGMENTS = {"segment.bytes": "1000"}
@@ -32,12 +32,12 @@ def keys_with(cluster: Cluster, part: str) -> list[str]:
 
 
 def claims_a_state(cluster: Cluster) -> bool:
-    return rounds_of(cluster.world).current_ms is not None
+    return restore_points_of(cluster.world).current_ms is not None
 
 
 @pytest.mark.rules("B11")
 @pytest.mark.job("recovery", keep=1)
-@pytest.mark.parametrize("loss", ["one object", "cut short", "all objects", "a tail", "the round"])
+@pytest.mark.parametrize("loss", ["one object", "cut short", "all objects", "a tail", "the restore point"])
 def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.tiering._SCRUB_MS", 10**9)  # it would find the loss by chance
 
@@ -53,7 +53,7 @@ def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pyte
         lost_keys = {
             "all objects": keys,
             "a tail": keys_with(cluster, "/tail-")[-1:],
-            "the round": keys_with(cluster, "/round-"),
+            "the restore point": keys_with(cluster, "/round-"),
         }
         for key in lost_keys.get(loss, keys[1:2]):
             data = cluster.bucket.objects.pop(key)
@@ -118,7 +118,7 @@ def test_lost_history_fails_the_status_and_the_check_until_the_operator_acts(rem
     run(scenario, brokers=2)
 
 
-def test_the_check_writes_nothing_and_does_not_settle_for_an_older_round() -> None:
+def test_the_check_writes_nothing_and_does_not_settle_for_an_older_restore_point() -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.create(SMALL_SEGMENTS)
         await cluster.write(range(30))
@@ -132,7 +132,7 @@ def test_the_check_writes_nothing_and_does_not_settle_for_an_older_round() -> No
         cluster.bucket.objects[key] = b"?" + cluster.bucket.objects[key][1:]
         with pytest.raises(RecoveryError, match="t-0"):
             await check(cluster)
-        first = round_names(cluster.bucket.objects)[0]
+        first = restore_point_names(cluster.bucket.objects)[0]
         await check_restore(cluster.bucket, first.cluster_id, first.time_ms)
 
     run(scenario)
@@ -144,7 +144,7 @@ def test_the_check_writes_nothing_and_does_not_settle_for_an_older_round() -> No
 def test_an_erased_value_leaves_the_bucket_within_twice_the_retention(
     afterwards: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 5_000)
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 5_000)
 
     async def scenario(cluster: Cluster) -> None:
         async def write(value: bytes | None, customers: range) -> None:

@@ -117,7 +117,7 @@ def test_the_closing_marker_of_a_changelog_survives_restarts_and_compaction(tmp_
 
 @pytest.mark.job("recovery")
 @pytest.mark.rules("51")
-def test_a_tiered_topic_continues_at_its_end_after_two_restores_of_one_round() -> None:
+def test_a_tiered_topic_continues_at_its_end_after_two_restores_of_one_restore_point() -> None:
     async def scenario(lost: Cluster) -> None:
         await lost.create({"remote.storage.enable": "true", "segment.bytes": "1024", "local.retention.ms": "1"})
         await lost.write(range(20))

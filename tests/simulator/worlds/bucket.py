@@ -31,7 +31,7 @@ from simulator.oracles.hooks import Hooks
 from simulator.schedule import BUCKET_SETTINGS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, Node, simulate
-from simulator.worlds.restore import empty_cluster, machine_of, read, rounds_of, start
+from simulator.worlds.restore import empty_cluster, machine_of, read, restore_points_of, start
 
 T = TypeVar("T")
 
@@ -483,17 +483,21 @@ class BucketWorld:
 
     async def lose_all_disks(self) -> None:
         """`restore.py` does this under load. Here it follows the operator's changes, forks and recoveries."""
-        world, rounds, names = self.world, rounds_of(self.world), [TopicPartition(each, 0) for each in TOPICS[2:]]
+        world, restore_points, names = (
+            self.world,
+            restore_points_of(self.world),
+            [TopicPartition(each, 0) for each in TOPICS[2:]],
+        )
         before = await self.as_client(read(world, *names))
         now_ms = WALL_BEGIN_MS + world.loop.now_s * 1000
-        await self.until(lambda: (rounds.current_ms or 0) < now_ms, "B14", "the backup is behind")
+        await self.until(lambda: (restore_points.current_ms or 0) < now_ms, "B14", "the backup is behind")
         world.transcript.note("lose all disks")
         self._hooks.close()
         self.bucket.on_call = lambda *_: None
         for node in world.nodes:
             node.kill()
         other = empty_cluster(world, 5, range(5, 6))
-        await machine_of(other).restore(rounds._bucket.prefix[:-1])
+        await machine_of(other).restore(restore_points._bucket.prefix[:-1])
         await start(other)
         async with asyncio.timeout(60):
             after = await self.as_client(read(other, *names))

@@ -10,7 +10,7 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems_pb2 import Problem, ProblemKind
 from simulator.schedule import AUTHORIZER
 from simulator.worlds.cluster import ClusterWorld, simulate
-from simulator.worlds.restore import as_client, empty_cluster, machine_of, read, rounds_of, start
+from simulator.worlds.restore import as_client, empty_cluster, machine_of, read, restore_points_of, start
 from simulator.worlds.tiered_topic import T
 
 
@@ -42,17 +42,17 @@ class Cluster:
         await as_client(self.world, work())
 
     def restored_end(self, partition: TopicPartition = T) -> int:
-        return rounds_of(self.world)._metadata.image.restores(partition.topic)[-1].end_of(partition.partition)
+        return restore_points_of(self.world)._metadata.image.restores(partition.topic)[-1].end_of(partition.partition)
 
     async def values(self, partition: TopicPartition = T) -> dict[int, int]:
         found = await as_client(self.world, read(self.world, partition))
         return {offset: int(value) for offset, (_, value) in found[partition].items()}
 
     async def back_up(self) -> None:
-        await self.world.until(lambda: rounds_of(self.world).is_in_charge, "the first broker is active")
+        await self.world.until(lambda: restore_points_of(self.world).is_in_charge, "the first broker is active")
         process = self.world.brokers[min(self.world.brokers)].process
         assert process is not None
-        await process.run(self.world.loop.create_task, rounds_of(self.world).back_up(30_000))
+        await process.run(self.world.loop.create_task, restore_points_of(self.world).back_up(30_000))
 
     def lose(self) -> Cluster:
         """Returns other machines, which are empty."""
@@ -91,7 +91,7 @@ def run(scenario: Callable[[Cluster], Awaitable[None]], brokers: int = 1, retent
         world.controller_settings |= AUTHORIZER
         world.network.is_digested = False
         await start(world)
-        await world.until(lambda: rounds_of(world).last is not None, "the first round")
+        await world.until(lambda: restore_points_of(world).last is not None, "the first restore point")
         await scenario(Cluster(world))
         assert not world.failures
 

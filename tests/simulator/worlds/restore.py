@@ -1,4 +1,4 @@
-"""A whole cluster under transactional load, every round of which is restored (rules B13, B14 and 51).
+"""A whole cluster under transactional load, every restore point of which is restored (rules B13, B14 and 51).
 
 Brokers are killed, paused and cut off, and the bucket misbehaves. Sometimes a restore is rehearsed beside the cluster.
 In the end all disks are lost, and other and fewer brokers take over. `make simulate WORLD=restore` runs many seeds.
@@ -17,8 +17,8 @@ from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
 from klamm.broker.bucket.object_list import ObjectList
-from klamm.broker.bucket.round_objects import OWNS, REPLACED, RESTORED_FROM, round_names
-from klamm.broker.tiering.rounds import Rounds
+from klamm.broker.bucket.round_objects import OWNS, REPLACED, RESTORED_FROM, restore_point_names
+from klamm.broker.tiering.restore_points import RestorePoints
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.node.lineage import take_over
@@ -47,8 +47,8 @@ SETTINGS: Final = {
 _LIMITS: Final = {
     "cuts.OBJECT_BYTES": 20_000,
     "cuts._READ_BYTES": 1_000,
-    "rounds.FULL_EVERY_MS": 2_500,
-    "rounds._RETRY_MS_MAX": 500,
+    "restore_points.FULL_EVERY_MS": 2_500,
+    "restore_points._RETRY_MS_MAX": 500,
     "rules.WAIT_MS_MAX": 2_000,
 }
 _SMALL: Final = {"segment.bytes": "2000", "retention.ms": "-1"}
@@ -91,11 +91,11 @@ async def start(world: ClusterWorld) -> None:
     await world.until(lambda: all(each.serving for each in world.brokers.values()), "the brokers serve")
 
 
-def rounds_of(world: ClusterWorld) -> Rounds:
+def restore_points_of(world: ClusterWorld) -> RestorePoints:
     """Those of the first broker, which makes them while it is active."""
     server = world.brokers[min(world.brokers)].server
     assert server is not None and server.components.tiering is not None
-    return server.components.tiering.rounds
+    return server.components.tiering.restore_points
 
 
 async def read(world: ClusterWorld, *partitions: TopicPartition) -> dict[TopicPartition, dict[int, Any]]:
@@ -135,7 +135,7 @@ class RestoreWorld:
         world.network.is_digested = False
         await start(world)
         await as_client(world, self._create_topics())
-        self.cluster_id = rounds_of(world)._bucket.prefix[:-1]
+        self.cluster_id = restore_points_of(world)._bucket.prefix[:-1]
         self.oracle.prefixes |= {each.host: (f"{self.cluster_id}/",) for each in world.brokers.values()}
         world.network.delays_ms = random.choice(((1, 2), (0.5, 1, 2, 15)))
         world.network.slow_hosts = {random.choice(list(world.brokers.values())).host: random.choice((0, 4, 8))}
@@ -151,7 +151,7 @@ class RestoreWorld:
         while not all(each.done() for each in world.tasks):
             await self._watch(0.2)
         self.bucket.heal()
-        await self._await_rounds(5, "after the last fault")
+        await self._await_restore_points(5, "after the last fault")
         if self._fragile is not None:
             await self._lose_leader(self._fragile)
         if random.random() < 0.3:
@@ -161,29 +161,29 @@ class RestoreWorld:
             rehearsal.result()
         await self._lose_all_disks()
 
-    async def _await_rounds(self, more: int, when: str) -> None:
+    async def _await_restore_points(self, more: int, when: str) -> None:
         count = len(self.oracle.complete) + more
         for _ in range(300):
             if len(self.oracle.complete) >= count:
                 return
             await self._watch(0.1)
-        raise Breach("B14", f"{when}, no round is made: {rounds_of(self.world)._error}")
+        raise Breach("B14", f"{when}, no restore point is made: {restore_points_of(self.world)._error}")
 
     async def _lose_leader(self, topic: str) -> None:
-        """Rounds must go on, and stay consistent, while a partition has no leader and after it is back."""
-        image = rounds_of(self.world)._metadata.image
+        """Restore points must go on, and stay consistent, while a partition has no leader and after it is back."""
+        image = restore_points_of(self.world)._metadata.image
         node = self.world.brokers[image.topics[topic].partitions[0].replicas[0]]
         self.world.transcript.note(f"fault kill {node.name}, which has the only replica of {topic}")
         node.kill()
-        await self._await_rounds(3, f"while {topic} has no leader")
+        await self._await_restore_points(3, f"while {topic} has no leader")
         node.start()
-        await self._await_rounds(3, f"after {topic} has a leader again")
+        await self._await_restore_points(3, f"after {topic} has a leader again")
 
     async def _watch(self, duration_s: float) -> None:
         ends_s = self.world.loop.now_s + duration_s
         while self.world.loop.now_s < ends_s:
             await asyncio.sleep(0.02)
-            await self.oracle.check_new_rounds(self.cluster_id)
+            await self.oracle.check_new_restore_points(self.cluster_id)
             self._check()
 
     def _check(self) -> None:
@@ -256,7 +256,7 @@ class RestoreWorld:
     async def _inject(self) -> None:
         world, random = self.world, self.random
         kind = random.choice(("kill", "stop", "pause", "pause", "cut", "outage"))
-        node = world.brokers[random.choice((1, *world.brokers))]  # the first one makes the rounds
+        node = world.brokers[random.choice((1, *world.brokers))]  # the first one makes the restore points
         ways = [way for it in world.nodes for way in ((node.host, it.host), (it.host, node.host)) if it is not node]
         world.transcript.note(f"fault {kind} {node.name}")
         process = node.process
@@ -277,7 +277,7 @@ class RestoreWorld:
 
     async def _restore(self, other: ClusterWorld, *, takes_over: bool) -> Restored:
         restored = await machine_of(other).restore(self.cluster_id)
-        self.world.transcript.note(f"restored round {restored.plan.round.number} as {restored.plan.cluster_id}")
+        self.world.transcript.note(f"restored number {restored.plan.round.number} as {restored.plan.cluster_id}")
         if restored.plan.cluster_id == self.cluster_id:
             raise Breach("B13", "the restored cluster has the prefix of the old one")
         owned = (restored.plan.cluster_id, self.cluster_id)[: 1 + takes_over]
@@ -314,15 +314,17 @@ class RestoreWorld:
         objects = dict(self.bucket.objects)
         other = empty_cluster(world, 5, range(5, self.random.choice((6, 7))))
         restored = await self._restore(other, takes_over=True)
-        (name,) = (each for each in round_names(objects) if each[:2] == (self.cluster_id, restored.plan.round.number))
+        (name,) = (
+            each for each in restore_point_names(objects) if each[:2] == (self.cluster_id, restored.plan.round.number)
+        )
         if name.number < self.oracle.complete[-1].number:
-            raise Breach("B14", f"the restore has taken {name.key}, which is not the newest round")
+            raise Breach("B14", f"the restore has taken {name.key}, which is not the newest restore point")
         state = await self.oracle.state_of(name, objects)
         self.oracle.check(state, name)
         async with asyncio.timeout(60):
             if await as_client(other, read(other, *WRITTEN)) != {each: state.records[each] for each in WRITTEN}:
                 raise Breach("B14", "consumers of the restored cluster do not get what its logs and objects have")
-            await as_client(other, self._go_on(other, restored, state.committed_offsets(as_in_round=True)))
+            await as_client(other, self._go_on(other, restored, state.committed_offsets(as_in_restore_point=True)))
         await self._await_no_orphans(other, restored.plan.cluster_id)
         await asyncio.sleep(1)  # epochs follow the seconds of the clock
         second = await self.oracle.state_of(name, objects)
@@ -334,26 +336,29 @@ class RestoreWorld:
         """The restored cluster's own backup must have both the restored and the new records."""
         records = await as_client(other, read(other, *WRITTEN))
         now_ms = time.time_ns() // 1_000_000
-        rounds = rounds_of(other)
+        restore_points = restore_points_of(other)
         await as_client(other, self._change_something(other))
-        await other.until(lambda: rounds.last is not None and rounds.last.name.time_ms > now_ms, "a round is made")
-        assert rounds.last is not None
-        name = rounds.last.name
+        await other.until(
+            lambda: restore_points.last is not None and restore_points.last.name.time_ms > now_ms,
+            "a restore point is made",
+        )
+        assert restore_points.last is not None
+        name = restore_points.last.name
         state = await self.oracle.state_of(name, dict(self.bucket.objects))
         if records != {partition: state.records[partition] for partition in WRITTEN}:
             raise Breach(51, f"a restore of {name.key} lacks records of a cluster that was restored itself")
         self.oracle.check_ends(state, name)
 
     async def _change_something(self, other: ClusterWorld) -> None:
-        """An idle cluster makes no rounds."""
+        """An idle cluster makes no restore points."""
         async with AsyncProducer(bootstrap_servers=other.bootstrap_servers) as producer:
             await producer.send_and_wait("jobs", b"after the restore")
 
     async def _go_on(self, other: ClusterWorld, restored: Restored, offsets: dict[bytes, int]) -> None:
         async with AsyncAdmin(bootstrap_servers=other.bootstrap_servers) as admin:
             end = restored.image.restores(PLAIN.topic)[-1].end_of(PLAIN.partition)
-            for group, offset_in_round in offsets.items():
-                offset = min(offset_in_round, end)
+            for group, offset_in_restore_point in offsets.items():
+                offset = min(offset_in_restore_point, end)
                 if (found := await admin.list_consumer_group_offsets(group.decode()))[PLAIN].offset != offset:
                     raise Breach("B14", f"the group {group!r} has {found}, and not the offset {offset}")
             old = await admin.describe_transactions(each.transactional_id for each in await admin.list_transactions())
@@ -365,11 +370,11 @@ class RestoreWorld:
                 raise Breach("B14", "a producer has got an id that the lost cluster may have given out")
 
     async def _await_no_orphans(self, other: ClusterWorld, cluster_id: str) -> None:
-        rounds, orphans = rounds_of(other), set[str]()
+        restore_points, orphans = restore_points_of(other), set[str]()
         for _ in range(40):
             await asyncio.sleep(0.5)
             self._check()
-            if (last := rounds.last) is not None:
+            if (last := restore_points.last) is not None:
                 needed = {f"{self.cluster_id}/{REPLACED}", last.name.key, *(each.key for each in last.state.tails)}
                 for record in last.image.remote_logs.values():
                     needed |= {each.key for each in (await ObjectList.load(self.bucket, record)).objects}
@@ -378,7 +383,9 @@ class RestoreWorld:
                 orphans = {key for key in ours - needed if not key.startswith(notes)}
                 if not orphans and needed <= ours:
                     return
-        raise Breach("B6", f"the restored cluster has left orphans, or made no complete round: {sorted(orphans)}")
+        raise Breach(
+            "B6", f"the restored cluster has left orphans, or made no complete restore point: {sorted(orphans)}"
+        )
 
 
 def play(seed: int) -> RestoreWorld:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from harness.folder_contents import contents_of
 from harness.klamm_command import run_klamm
-from klamm.broker.bucket.round_objects import RESTORED_FROM, RoundName, encode
+from klamm.broker.bucket.round_objects import RESTORED_FROM, RestorePointName, encode
 from klamm.cluster.features import FIRST_METADATA_VERSION
 from klamm.cluster.records import cluster_record
 from klamm.proto.rounds_pb2 import RestorePlan, Round
@@ -50,9 +50,9 @@ def test_a_bucket_below_the_first_level_is_refused_and_left_as_it_is(option: str
     bucket = tmp_path / "bucket"
     record = cluster_record("second", secret=b"s" * 32, metadata_version=FIRST_METADATA_VERSION - 1)
     state = Round(number=1, time_ms=1, records=[record])
-    round_path = bucket / RoundName("second", state.number, state.time_ms, is_full=True).key
-    round_path.parent.mkdir(parents=True)
-    round_path.write_bytes(encode(state))
+    restore_point_path = bucket / RestorePointName("second", state.number, state.time_ms, is_full=True).key
+    restore_point_path.parent.mkdir(parents=True)
+    restore_point_path.write_bytes(encode(state))
     plan = RestorePlan(round=state, cluster_id="second", old_cluster_id="first")
     (bucket / f"second/{RESTORED_FROM}first").write_bytes(encode(plan))
     before = contents_of(bucket)

@@ -9,10 +9,10 @@ from typing import Any
 from unittest.mock import ANY, AsyncMock, Mock
 
 import pytest
-from klamm.broker.bucket.round_objects import round_names
+from klamm.broker.bucket.round_objects import restore_point_names
 from klamm.broker.bucket.store import BucketError
 from klamm.broker.tiering import cuts
-from klamm.broker.tiering.rounds import Rounds
+from klamm.broker.tiering.restore_points import RestorePoints
 from klamm.cli.archive import _parse_at
 from klamm.client import (
     AccessControlEntry,
@@ -31,32 +31,32 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.restores import RESTORES
 from simulator.worlds.bucket_backup import Cluster, numbered, run
 from simulator.worlds.cluster import ClusterWorld, simulate
-from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, rounds_of, start
+from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, restore_points_of, start
 from simulator.worlds.tiered_topic import TIERED, T
 
 
 @pytest.mark.rules("B13", "B14")
 @pytest.mark.job("long", keep=1)
 @pytest.mark.parametrize("seed", (6, *range(6), 7))
-def test_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
+def test_every_restore_point_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
     play(seed)
 
 
-def test_a_new_cluster_has_a_fault_until_its_first_round() -> None:
+def test_a_new_cluster_has_a_fault_until_its_first_restore_point() -> None:
     async def main(world: ClusterWorld) -> None:
         world.broker_properties["remote.log.storage.url"] = "file:///bucket"
         cluster = Cluster(world)
         await start(world)
-        assert rounds_of(world).last is None
+        assert restore_points_of(world).last is None
         assert cluster.is_behind()
 
         await world.until(lambda: not cluster.is_behind(), "the end of the fault")
-        assert rounds_of(world).current_ms is not None
+        assert restore_points_of(world).current_ms is not None
 
     simulate(1, main, controllers=1, brokers=1)
 
 
-def test_a_round_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_cluster_none() -> None:
+def test_a_restore_point_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_cluster_none() -> None:
     async def scenario(it: Cluster) -> None:
         for name, broker_id in (("a", 1), ("b", 1), ("c", 2)):
             await it.create(name=name, on=broker_id)
@@ -74,13 +74,13 @@ def test_a_round_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_clust
 
 
 @pytest.mark.job("recovery")
-def test_a_partition_without_a_leader_is_named_until_rounds_go_on() -> None:
+def test_a_partition_without_a_leader_is_named_until_restore_points_go_on() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create(on=2)
         it.world.brokers[2].kill()
         await it.world.until(lambda: "t-0 has no leader" in it.is_behind(), "the status warns")
         it.world.brokers[2].start()
-        await it.world.until(lambda: not it.is_behind(), "a round is made")
+        await it.world.until(lambda: not it.is_behind(), "a restore point is made")
 
     run(scenario, brokers=2)
 
@@ -117,13 +117,13 @@ def test_settings_permissions_and_offsets_come_back_and_a_topic_without_copies_i
             lambda admin: admin.alter_client_quotas([ClientQuota({"user": "ann"}, {"producer_byte_rate": 9e6})])
         )
         await it.back_up()
-        old, other = rounds_of(it.world).last, await it.restored()
+        old, other = restore_points_of(it.world).last, await it.restored()
         await other.write(range(4, 5), "uncopied")
         assert await other.values() == numbered(range(3, 10))
         uncopied = TopicPartition("uncopied", 0)
         assert (other.restored_end(uncopied), await other.values(uncopied)) == (4, {4: 4})
         await other.back_up()
-        new = rounds_of(other.world).last
+        new = restore_points_of(other.world).last
         assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
         assert (new.image.scram_credentials, new.image.quotas) == (old.image.scram_credentials, old.image.quotas)
         assert new.image.topic_overrides("t") == {"retention.ms": "123456789", RESTORES: ANY}
@@ -162,15 +162,15 @@ def test_a_long_backlog_is_uploaded_as_objects_in_spite_of_a_copy_lag(monkeypatc
     run(scenario)
 
 
-@pytest.mark.mutant("sweep_goes_by_the_newest_round")
+@pytest.mark.mutant("sweep_goes_by_the_newest_restore_point")
 @pytest.mark.job("recovery")
-def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 15_000)
+def test_an_earlier_restore_point_undoes_a_deletion_until_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 15_000)
 
     async def scenario(it: Cluster) -> None:
         await it.create(TIERED)
         await it.write(range(30))
-        await asyncio.sleep(70)  # the last round is then older than the retention
+        await asyncio.sleep(70)  # the last restore point is then older than the retention
         at_ms = time.time_ns() // 1_000_000
         await it.admin(lambda admin: admin.delete_topics(["t"]))
         await asyncio.sleep(30)
@@ -183,7 +183,7 @@ def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest
         it.bucket.objects = {key: data for key, data in it.bucket.objects.items() if key.startswith(cluster_id)}
         await asyncio.sleep(70)
         left = [key for key in it.bucket.objects if key.startswith(cluster_id) and "/markers/" not in key]
-        assert left == [each.key for each in round_names(left)][-1:]
+        assert left == [each.key for each in restore_point_names(left)][-1:]
 
     run(scenario, retention_ms=40_000)
 
@@ -217,8 +217,8 @@ def test_a_failed_restore_keeps_the_broker_from_starting_and_can_be_repeated() -
 
 
 @pytest.mark.job("recovery")
-def test_a_damaged_round_is_named_and_the_one_before_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
+def test_a_damaged_restore_point_is_named_and_the_one_before_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 0)
 
     async def scenario(it: Cluster) -> None:
         await it.create()
@@ -241,12 +241,12 @@ def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_a
             await it.write(range(first, first + 30))
             await asyncio.sleep(12)
             it = await it.restored()
-            await take_over(it.bucket, rounds_of(it.world)._bucket.prefix[:-1])
+            await take_over(it.bucket, restore_points_of(it.world)._bucket.prefix[:-1])
             await asyncio.sleep(5)
         assert list((await it.values()).values()) == list(range(60))
         await it.admin(lambda admin: admin.delete_topics(["t"]))
         await asyncio.sleep(15)
-        prefix = rounds_of(it.world)._bucket.prefix
+        prefix = restore_points_of(it.world)._bucket.prefix
         left = [key for key in it.bucket.objects if not key.endswith("/replaced")]
         assert all(key.startswith(prefix) and "/logs/" not in key for key in left)
 
@@ -260,7 +260,7 @@ def test_a_cluster_that_has_run_since_the_restore_or_has_an_owner_is_not_taken_o
             return (await machine.restore()).plan.cluster_id
 
         rehearsal = await restored(5)
-        await it.create()  # its next round has yet to come
+        await it.create()  # its next restore point has yet to come
         with pytest.raises(RecoveryError, match="has run since"):
             await take_over(it.bucket, rehearsal, 30_000)
         it.lose()
@@ -295,7 +295,7 @@ def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
             await it.create({"segment.bytes": "1000"}, name)
             await it.write(range(18), name)
         await asyncio.sleep(25)
-        last = rounds_of(it.world).last
+        last = restore_points_of(it.world).last
         assert last is not None
         del it.bucket.objects[min(key for key in it.bucket.objects if last.image.topics["damaged"].topic_id.hex in key)]
         other, errors = it.lose(), []
@@ -313,13 +313,15 @@ def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
 
 
 @pytest.mark.job("recovery")
-def test_rounds_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_points_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(it: Cluster) -> None:
         for broker_id in (1, 2):
             await it.create(name=f"on-{broker_id}", on=broker_id)
         server = it.world.brokers[2].server
         assert server is not None and server.components.tiering is not None
-        monkeypatch.setattr(server.components.tiering.rounds._cuts, "_put_tail", AsyncMock(side_effect=BucketError("")))
+        monkeypatch.setattr(
+            server.components.tiering.restore_points._cuts, "_put_tail", AsyncMock(side_effect=BucketError(""))
+        )
         await it.write(range(3), "on-1")
         puts = it.bucket.calls["put"]
         await asyncio.sleep(60)
@@ -329,9 +331,11 @@ def test_rounds_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.Mon
 
 
 @pytest.mark.job("recovery")
-def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_points_go_on_behind_an_open_transaction_that_no_full_restore_point_can_hold(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
-    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 30_000)
+    monkeypatch.setattr("klamm.broker.tiering.restore_points.FULL_EVERY_MS", 30_000)
 
     async def scenario(it: Cluster) -> None:
         async def work() -> None:
@@ -351,7 +355,7 @@ def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(mon
 
 
 @pytest.mark.job("recovery")
-def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
+def test_an_idle_cluster_replaces_a_restore_point_that_has_lost_its_tail() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create()
         await it.write(range(5))
@@ -365,7 +369,7 @@ def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
 
 @pytest.mark.rules("B14")
 @pytest.mark.job("recovery", keep=1)
-@pytest.mark.parametrize("lost_id", [1, 3], ids=["the broker that makes the rounds", "another broker"])
+@pytest.mark.parametrize("lost_id", [1, 3], ids=["the broker that makes the restore points", "another broker"])
 def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id: int) -> None:
     async def scenario(it: Cluster) -> None:
         async def transact(number: int) -> None:
@@ -399,7 +403,7 @@ def test_a_partition_without_a_leader_holds_back_only_what_is_tied_to_it(lost_id
 
 @pytest.mark.hole("53-open-transaction")
 @pytest.mark.parametrize("fits_a_tail", [True, False])
-def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_open_transaction_stops_no_restore_point(fits_a_tail: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
     monkeypatch.setattr("klamm.broker.tiering.cuts.TAIL_BYTES_MAX", 9_000 if fits_a_tail else 3_000)
 
@@ -411,7 +415,7 @@ def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch:
                 await producer.send_and_wait("large", bytes(5_000))
                 await asyncio.sleep(45)
                 assert not it.is_behind() if fits_a_tail else "large-0" in it.is_behind()
-                it.bucket.is_down = True  # no round sees the end of the transaction
+                it.bucket.is_down = True  # no restore point sees the end of the transaction
                 await producer.abort_transaction()
 
         await it.create()
@@ -427,13 +431,13 @@ def test_a_large_open_transaction_stops_no_round(fits_a_tail: bool, monkeypatch:
 
 @pytest.fixture
 def obstructed(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """The topics that no round can copy, although clients can use them."""
+    """The topics that no restore point can copy, although clients can use them."""
     topics: set[str] = set()
     plan = cuts._plan
 
     def plan_unless_obstructed(partition: Any, *arguments: Any) -> int:
         if partition.topic in topics:
-            raise cuts.RoundError("it is obstructed")
+            raise cuts.RestorePointError("it is obstructed")
         return plan(partition, *arguments)
 
     monkeypatch.setattr(cuts, "_plan", plan_unless_obstructed)
@@ -477,7 +481,7 @@ def test_a_job_runs_again_if_its_copy_is_held_back(
 
 @pytest.mark.job("recovery")
 @pytest.mark.parametrize("retention_ms", [0, 25_000])
-def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
+def test_a_restore_names_the_last_whole_restore_point_which_outlasts_its_retention(
     retention_ms: int, obstructed: set[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def scenario(it: Cluster) -> None:
@@ -490,7 +494,7 @@ def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
         obstructed.add("output")
         await it.admin(lambda admin: admin.delete_topics(["t"]))
         await asyncio.sleep(15)
-        obstructed.add("later")  # the two holds overlap, so no round between them is whole
+        obstructed.add("later")  # the two holds overlap, so no restore point between them is whole
         obstructed.remove("output")
         await asyncio.sleep(70)
 
@@ -504,17 +508,17 @@ def test_a_restore_names_the_last_whole_round_which_outlasts_its_retention(
 
 
 @pytest.mark.job("recovery")
-def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_missed(
+def test_a_deposed_broker_does_not_sweep_by_a_restore_point_that_its_successor_has_missed(
     obstructed: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(it: Cluster) -> None:
-        deposed = rounds_of(it.world)
+        deposed = restore_points_of(it.world)
         put = deposed._put
 
         async def put_late(*arguments: Any) -> None:
             obstructed.add("t")
-            monkeypatch.setattr(Rounds, "is_in_charge", True)  # both brokers believe it
-            monkeypatch.setattr(deposed, "_make", AsyncMock(side_effect=cuts.RoundError("it is deposed")))
+            monkeypatch.setattr(RestorePoints, "is_in_charge", True)  # both brokers believe it
+            monkeypatch.setattr(deposed, "_make", AsyncMock(side_effect=cuts.RestorePointError("it is deposed")))
             await asyncio.sleep(5)
             await put(*arguments)
 
@@ -543,7 +547,7 @@ def test_a_deposed_broker_does_not_sweep_by_a_round_that_its_successor_has_misse
         ("t", "which transactions have committed"),
     ],
 )
-def test_the_status_says_why_no_round_is_possible(
+def test_the_status_says_why_no_restore_point_is_possible(
     topic: str, reason: str, obstructed: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def transact(world: ClusterWorld) -> None:
@@ -557,13 +561,13 @@ def test_the_status_says_why_no_round_is_possible(
             await it.create(name=name)
         await it.back_up()
         obstructed.add(topic)
-        names = round_names(it.bucket.objects)
+        names = restore_point_names(it.bucket.objects)
         if reason == "no earlier restore point":
-            rounds_of(it.world).last = None
-            for round_name in names:
-                del it.bucket.objects[round_name.key]
+            restore_points_of(it.world).last = None
+            for restore_point_name in names:
+                del it.bucket.objects[restore_point_name.key]
         elif reason == "damaged":
-            rounds_of(it.world).last = None
+            restore_points_of(it.world).last = None
             it.bucket.damage(names[-1].key)
         elif reason == "which transactions have committed":
             monkeypatch.setattr(cuts, "decode_batch", lambda *_: [])  # as if compaction had removed the records
@@ -572,6 +576,6 @@ def test_the_status_says_why_no_round_is_possible(
         await asyncio.sleep(45)
         assert f"{topic}-0" in it.is_behind()
         assert reason in it.is_behind()
-        assert set(round_names(it.bucket.objects)) <= set(names)
+        assert set(restore_point_names(it.bucket.objects)) <= set(names)
 
     run(scenario)

@@ -1,16 +1,16 @@
-"""Makes *rounds*: consistent states of the whole cluster in its bucket, from which `klamm restore` brings it back.
+"""Makes restore points: consistent states of the whole cluster in its bucket, which `klamm restore` brings back.
 
 The active broker with the lowest id makes them. For each, it
 
     1. takes its metadata, and has all leaders take one cut of their partitions (`cuts.py`)
-    2. claims the round's number from the controllers, which succeeds only if nobody has claimed one since step 1
+    2. claims its number from the controllers, which succeeds only if nobody has claimed one since step 1
     3. checks that no partition has got another leader, so that every end came from the real one
-    4. has the leaders put their tails, and then puts the round
+    4. has the leaders put their tails, and then puts the restore point
 
-A round continues the tails of the one before, if this broker has made both and nobody has claimed a number between
-them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a round needs
-nothing older that its predecessors have given up, and a broker that was paused or deposed may still delete by its last
-confirmed one (`sweep.py`).
+A restore point continues the tails of the one before, if this broker has made both and nobody has claimed a number
+between them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a
+restore point needs nothing older that its predecessors have given up, and a broker that was paused or deposed may still
+delete by its last confirmed one (`sweep.py`).
 
 If a partition fails an attempt, the next attempt goes on without it (`holding_back.py`).
 """
@@ -40,15 +40,15 @@ from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
 from ..bucket.round_objects import (
-    ROUNDS,
-    RoundName,
+    RESTORE_POINTS,
+    RestorePointName,
     decode,
     decode_tail,
     encode,
     image_of,
     remove_secret,
-    round_names,
-    round_of_tail,
+    restore_point_names,
+    restore_point_of_tail,
 )
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
@@ -57,9 +57,9 @@ from ..replication.partitions import Partitions
 from ..replication.problems import ProblemKind
 from ..replication.streams.command_sender import Submit
 from ..transactions.marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from .cuts import WAIT_MS, Cuts, RoundError, put_checked, put_tails
+from .cuts import WAIT_MS, Cuts, RestorePointError, put_checked, put_tails
 from .holding_back import (
-    EarlierRound,
+    EarlierRestorePoint,
     delay_ties,
     entries_of,
     held_back_pieces,
@@ -77,10 +77,10 @@ logger = logging.getLogger(__name__)
 HOLD_MS: Final = 200
 """How long commits wait for a cut at most. After each cut that has failed it doubles, up to `_HOLD_MS_MAX`."""
 BEHIND_MS: Final = 30_000
-"""A round that is this late is a fault."""
+"""A restore point that is this late is a fault."""
 FULL_EVERY_MS: Final = 3_600_000
 _HOLD_MS_MAX: Final = 1_000
-_FULL_AGAIN_ROUNDS: Final = 6
+_FULL_AGAIN_INTERVALS: Final = 6
 _RETRY_MS: Final = 250
 _RETRY_MS_MAX: Final = 4_000
 _PUT_MS_MAX: Final = 300_000
@@ -88,26 +88,26 @@ _NEVER_HELD_BACK: Final = (TRANSACTIONS_TOPIC, "_schemas")
 """Any topic may depend on these: on the outcome of a transaction, or on the schema of its records."""
 
 
-class LastRound(NamedTuple):
-    """A round that this broker has put and read back."""
+class LastRestorePoint(NamedTuple):
+    """A restore point that this broker has put and read back."""
 
-    name: RoundName
+    name: RestorePointName
     image: MetadataImage
     state: Round  # without its metadata
-    full_ms: int  # the time of the full round that it continues, or its own
+    full_ms: int  # the time of the full restore point that it continues, or its own
     offsets_sum: int
 
 
 class _Ties(NamedTuple):
-    """What a round must know to hold partitions back."""
+    """What a restore point must know to hold partitions back."""
 
-    earlier: EarlierRound
+    earlier: EarlierRestorePoint
     sets: list[TiedPartitions]
     followers: dict[str, set[str]]  # by topic
 
 
-class Rounds:
-    """Makes rounds while this broker is in charge. Call `run` in the background, and `report` every now and then."""
+class RestorePoints:
+    """Makes restore points while this broker is in charge. Call `run` in the background, and `report` regularly."""
 
     def __init__(
         self,
@@ -134,29 +134,29 @@ class Rounds:
         self._submit = submit
         self._lock = asyncio.Lock()
         self._claimed = -1  # the last number, if nobody else has claimed one since `last`
-        self._abandoned: set[int] = set()  # numbers that it has claimed, and whose rounds it will never put
-        self._full_from_ms = 0  # monotonic; until then, rounds continue the last one if they can
+        self._abandoned: set[int] = set()  # numbers that it has claimed, and whose restore points it will never put
+        self._full_from_ms = 0  # monotonic; until then, restore points continue the last one if they can
         self._hold_ms = HOLD_MS
-        self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the rounds
+        self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the restore points
         self._error = ""
-        self._damage = ""  # why the last round is incomplete
-        self._confirmed: RoundName | None = None
-        self._has_made_round = False
-        self.last: LastRound | None = None
+        self._damage = ""  # why the last restore point is incomplete
+        self._confirmed: RestorePointName | None = None
+        self._has_made_restore_point = False
+        self.last: LastRestorePoint | None = None
         self.current_ms: int | None = None
-        """Wall time at which the bucket was last found to have everything: that of a round, or later while the cluster
-        is idle. None unless this broker makes the rounds, and while the last one is incomplete."""
+        """Wall time at which the bucket was last found to have everything: that of a restore point, or later while the
+        cluster is idle. None unless this broker makes the restore points, and while the last one is incomplete."""
 
     @property
     def is_in_charge(self) -> bool:
         return _maker(self._metadata.image) == self._partitions.broker_id
 
     @property
-    def _owes_first_round(self) -> bool:
+    def _owes_first_restore_point(self) -> bool:
         """True even before this broker is active, so that the status cannot be healthy for a moment in between."""
         maker = _maker(self._metadata.image)
         is_next = maker is None or maker >= self._partitions.broker_id
-        return is_next and not self._has_made_round and not self._bucket.is_replaced
+        return is_next and not self._has_made_restore_point and not self._bucket.is_replaced
 
     @property
     def _held_back(self) -> list[TiedPartitions]:
@@ -180,12 +180,12 @@ class Rounds:
         await self._links.close()
 
     async def back_up(self, timeout_ms: int) -> None:
-        """Returns once a round has all that was committed before the call. Any broker may call it.
+        """Returns once a restore point has all that was committed before the call. Any broker may call it.
 
         :raises KafkaError: this attempt has failed, for example because a leader has changed.
         """
         if (maker := _maker(self._metadata.image)) is None:
-            raise RoundError("no broker is active")
+            raise RestorePointError("no broker is active")
         request = RoundRequest(step=RoundRequest.BACK_UP, round=self._metadata.image.end_offset)
         await self._ask(maker, request, timeout_ms)
 
@@ -193,33 +193,33 @@ class Rounds:
         if request.round.step != RoundRequest.BACK_UP:
             response = await self._cuts.take_step(request.round)
             if request.round.step == RoundRequest.PREPARE:
-                response.damage = self._inventory.damage_in_round(request.round.round)
+                response.damage = self._inventory.damage_in_restore_point(request.round.round)
             return ForwardedResponse(round=response)
         if not await self._metadata.wait_for(request.round.round, WAIT_MS):
-            raise RoundError("its metadata are behind")
+            raise RestorePointError("its metadata are behind")
         await self._make_if_due()
         if self._held_back:
-            raise RoundError(self._held_back[0].reason)
+            raise RestorePointError(self._held_back[0].reason)
         return ForwardedResponse()
 
-    async def confirmed_last(self) -> LastRound | None:
-        """Returns the last round, if it was in the bucket before another broker claimed a number.
+    async def confirmed_last(self) -> LastRestorePoint | None:
+        """Returns the last restore point, if it was in the bucket before another broker claimed a number.
 
-        Otherwise that broker may have missed it, and taken held-back partitions from an older round.
+        Otherwise that broker may have missed it, and taken held-back partitions from an older restore point.
 
         :raises KafkaError: the controllers have not confirmed it.
         """
         async with self._lock:
             if self.last is not None and self.last.name != self._confirmed:
                 image = self._metadata.image
-                if image.round_number != self._claimed:
+                if image.restore_point_number != self._claimed:
                     return None
                 await self._claim(image)
                 self._confirmed = self.last.name
             return self.last
 
     async def scrub(self, random: Random) -> None:
-        """Checks the last round and one of its tails. If one is lost, the next round is full."""
+        """Checks the last restore point and one of its tails. If one is lost, the next restore point is full."""
         async with self._lock:
             if self.is_in_charge and (last := self.last) is not None:
                 try:
@@ -232,24 +232,25 @@ class Rounds:
                     return
 
     async def check_listing(self) -> None:
-        """Checks that the bucket lists the last round and all its tails. If not, the next round is full.
+        """Checks that the bucket lists the last restore point and all its tails. If not, the next one is full.
 
         :raises BucketError: try again.
         """
         async with self._lock:
             if self.is_in_charge and (last := self.last) is not None:
-                keys = {listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)}
+                keys = {listed.key async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS)}
                 missing = {last.name.key, *(tail.key for tail in last.state.tails)} - keys
-                if missing and self._metadata.image.round_number == self._claimed:  # or a successor has swept them
+                # If another broker has claimed a number since, it may have swept them.
+                if missing and self._metadata.image.restore_point_number == self._claimed:
                     self._give_up_last(f"{min(missing)} is missing")
 
     def _give_up_last(self, reason: str) -> None:
-        logger.error("round_unreadable error=%s", reason)
+        logger.error("restore_point_unreadable error=%s", reason)
         self.last = None
         self._note_damage(reason)
 
     def _note_damage(self, damage: str) -> None:
-        """Stops claiming a restorable state, until a round is made against which no leader knows anything."""
+        """Stops claiming a restorable state, until a restore point is made against which no leader knows anything."""
         if damage:
             self._damage = damage
             self.current_ms = None
@@ -262,7 +263,7 @@ class Rounds:
             self._current_since_ms = now_ms
             self._damage = ""
             self.current_ms = None
-        if self._damage or self._owes_first_round:
+        if self._damage or self._owes_first_restore_point:
             reason = self._damage[:250] or "this broker has not made its first one yet"
             message = f"The bucket has no complete backup of the current state ({reason})."
             if self._error:
@@ -283,7 +284,7 @@ class Rounds:
             )
         problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
 
-    # --- one round -------------------------------------------------------------------------------------------
+    # --- one restore point -----------------------------------------------------------------------------------
 
     async def _make_if_due(self) -> None:
         async with self._lock:
@@ -293,11 +294,11 @@ class Rounds:
                 time_ms, self._damage = await self._make(self._metadata.image)
             except KafkaError as error:
                 if not self._error:
-                    logger.info("round_failed error=%s", error)
+                    logger.info("restore_point_failed error=%s", error)
                 self._error = str(error)
                 raise
             self._error = ""
-            self._has_made_round = True
+            self._has_made_restore_point = True
             assert self.last is not None
             held_since = [entry.held_since_ms for entry in self.last.state.partitions if entry.held_since_ms]
             if held_since:
@@ -308,10 +309,10 @@ class Rounds:
             self._note_damage(self._damage or self._inventory.damage)
 
     async def _make(self, image: MetadataImage) -> tuple[int, str]:
-        """Makes a round if one is needed. Returns the wall time of the bucket's state, and any damage in it."""
+        """Makes a restore point if one is needed. Returns the wall time of the bucket's state, and any damage in it."""
         leaders = _leaders(image)
         now_ms = self._clock.wall_ms()
-        last = self.last if image.round_number == self._claimed else None
+        last = self.last if image.restore_point_number == self._claimed else None
         is_full = last is None or self._is_full_due(last, now_ms)
         hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
         request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
@@ -324,7 +325,7 @@ class Rounds:
         self._note_damage(damage)
         obstacles += [tied for response in prepared for tied in response.obstacles]
         _check_obstacles(obstacles, request)
-        # An idle cluster ends with a full round, because only those are kept.
+        # An idle cluster ends with a full restore point, because only those are kept.
         is_unchanged = last is not None and last.offsets_sum == _offsets_sum(prepared) and _is_same(last.image, image)
         if (
             last is not None
@@ -347,17 +348,18 @@ class Rounds:
             image, responses = await self._fill(state, image, before, request, obstacles)
         except KafkaError:
             self._abandoned.add(image.end_offset)
-            if is_full and self._error:  # a round that continues the last one needs less
-                self._full_from_ms = self._clock.monotonic_ms() + _FULL_AGAIN_ROUNDS * self._config.backup_interval_ms
+            if is_full and self._error:  # a restore point that continues the last one needs less
+                pause_ms = _FULL_AGAIN_INTERVALS * self._config.backup_interval_ms
+                self._full_from_ms = self._clock.monotonic_ms() + pause_ms
             raise
 
-        name = RoundName(self._bucket.prefix.removesuffix("/"), state.number, now_ms, is_full)
+        name = RestorePointName(self._bucket.prefix.removesuffix("/"), state.number, now_ms, is_full)
         await self._put(name, state, image)
         full_ms = now_ms if last is None or is_full else last.full_ms
-        self.last = LastRound(name, image, state, full_ms, _offsets_sum(responses))
+        self.last = LastRestorePoint(name, image, state, full_ms, _offsets_sum(responses))
         return now_ms, damage
 
-    def _is_full_due(self, last: LastRound, now_ms: int) -> bool:
+    def _is_full_due(self, last: LastRestorePoint, now_ms: int) -> bool:
         interval_ms = min(FULL_EVERY_MS, self._config.backup_retention_ms)
         is_recent = 0 <= now_ms - last.full_ms < interval_ms
         return not is_recent and self._clock.monotonic_ms() >= self._full_from_ms
@@ -374,31 +376,31 @@ class Rounds:
         return now_ms
 
     async def _claim(self, image: MetadataImage) -> None:
-        """Claims the round's number. Returns once this broker's metadata are newer than the cut."""
+        """Claims the restore point's number. Returns once this broker's metadata are newer than the cut."""
         claim = ClaimRoundCommand(
             broker_id=self._partitions.broker_id,
             broker_epoch=self._broker_epoch(),
-            replaces=image.round_number,
+            replaces=image.restore_point_number,
             number=image.end_offset,
         )
         response = await self._submit(Command(claim_round=claim))
         if response.error_code:
-            raise RoundError(f"the controllers have answered {ErrorCode.of(response.error_code).name}")
-        if image.round_number != self._claimed:
+            raise RestorePointError(f"the controllers have answered {ErrorCode.of(response.error_code).name}")
+        if image.restore_point_number != self._claimed:
             self.last = None
         self._claimed = image.end_offset
         if not await self._metadata.wait_for(response.metadata_end_offset, self._step_ms):
-            raise RoundError("the metadata are behind")
+            raise RestorePointError("the metadata are behind")
 
     async def _delete_abandoned_tails(self) -> None:
-        """Deletes the tails of rounds that have failed.
+        """Deletes the tails of restore points that have failed.
 
         While one broker keeps failing, the others put their tails again and again, and no sweep runs.
         """
         if self._abandoned:
-            keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)]
+            keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS)]
             for key in keys:
-                if round_of_tail(key) in self._abandoned:
+                if restore_point_of_tail(key) in self._abandoned:
                     await self._bucket.delete(key)
             self._abandoned.clear()
 
@@ -410,9 +412,9 @@ class Rounds:
         cut: RoundRequest,
         obstacles: list[TiedPartitions],
     ) -> tuple[MetadataImage, list[RoundResponse]]:
-        """Adds the partitions and their tails to a round. Returns its metadata, and the leaders' responses.
+        """Adds the partitions and their tails to a restore point. Returns its metadata, and the leaders' responses.
 
-        :param before: the round that it continues; None for a full one
+        :param before: the restore point that it continues; None for a full one
         """
         ties = await self._list_ties(image, cut, obstacles) if obstacles else None
         skipped = set() if ties is None else names_in(with_tied(obstacles, ties.sets, ties.followers))
@@ -438,9 +440,10 @@ class Rounds:
         return image, responses
 
     async def _list_ties(self, image: MetadataImage, cut: RoundRequest, obstacles: list[TiedPartitions]) -> _Ties:
-        """Finds out what depends on what since the round before.
+        """Finds out what depends on what since the previous restore point.
 
-        :raises RoundError: that is not known, so no round without the obstructed partitions is sure to be consistent.
+        :raises RestorePointError: that is not known, so no restore point without the obstructed partitions is sure to
+            be consistent.
         """
         obstructed = names_in(obstacles)
 
@@ -448,11 +451,11 @@ class Rounds:
             return topic in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) and name not in obstructed
 
         try:
-            earlier = await self._earlier_round(image)
+            earlier = await self._earlier_restore_point(image)
             cut.step = RoundRequest.LIST_TIES
             responses = await self._ask_leaders(image, earlier.state, cut, stores_ties)
         except KafkaError as error:
-            raise RoundError(f"{obstacles[0].reason}, and {error}") from error
+            raise RestorePointError(f"{obstacles[0].reason}, and {error}") from error
 
         progress = [queue for response in responses for queue in response.progress]
         followers = queue_followers(progress, (earlier.image, image))
@@ -461,16 +464,16 @@ class Rounds:
             ties.sets.extend(response.commits)
         return ties
 
-    async def _earlier_round(self, image: MetadataImage) -> EarlierRound:
-        """Returns the newest round. No older one can replace it, because a sweep may be deleting what that needs."""
+    async def _earlier_restore_point(self, image: MetadataImage) -> EarlierRestorePoint:
+        """Returns the newest restore point. An older one will not do, because a sweep may be deleting its objects."""
         if self.last is not None:
-            return EarlierRound(self.last.state, self.last.image)
-        keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + ROUNDS)]
-        for name in reversed(round_names(keys)):
+            return EarlierRestorePoint(self.last.state, self.last.image)
+        keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS)]
+        for name in reversed(restore_point_names(keys)):
             if image.recovery.offset <= name.number < image.end_offset:
                 state = decode(Round, name.key, await self._bucket.get(name.key))
-                return EarlierRound(state, image_of(state))
-        raise RoundError("there is no earlier restore point to take it from")
+                return EarlierRestorePoint(state, image_of(state))
+        raise RestorePointError("there is no earlier restore point to take it from")
 
     async def _ask_leaders(
         self, image: MetadataImage, before: Round, request: RoundRequest, is_wanted: Callable[[str, str], bool]
@@ -498,7 +501,7 @@ class Rounds:
             await time_slice.pause()
         return await self._ask_each(requests, _PUT_MS_MAX)
 
-    async def _put(self, name: RoundName, state: Round, image: MetadataImage) -> None:
+    async def _put(self, name: RestorePointName, state: Round, image: MetadataImage) -> None:
         whole = Round()
         time_slice = TimeSlice()
         whole.CopyFrom(state)
@@ -536,7 +539,7 @@ class Rounds:
                 for broker_id in requests:
                     broker = self._metadata.image.brokers.get(broker_id)
                     if broker is None or broker.fenced:
-                        raise RoundError(f"broker {broker_id} was fenced")
+                        raise RestorePointError(f"broker {broker_id} was fenced")
             return [task.result() for task in tasks]
         finally:
             await end_tasks(*tasks)
@@ -545,7 +548,7 @@ class Rounds:
         try:
             response = await ask(self._links.to(broker_id), ForwardedRequest(round=request), timeout_ms)
         except KafkaError as error:
-            raise RoundError(f"broker {broker_id}: {error}") from error
+            raise RestorePointError(f"broker {broker_id}: {error}") from error
         return response.round
 
 
@@ -579,19 +582,19 @@ def _epochs(image: MetadataImage) -> set[tuple[str, object, int]]:
 def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest) -> None:
     """Checks that this attempt can go on without these partitions.
 
-    :raises RoundError: it cannot.
+    :raises RestorePointError: it cannot.
     """
     for tied in obstacles:
         if not request.may_hold_back:
-            raise RoundError(tied.reason)
+            raise RestorePointError(tied.reason)
         for name in tied.names:
             if topic_of(name) in _NEVER_HELD_BACK:
-                raise RoundError(f"{tied.reason}, and any topic may depend on {name}")
+                raise RestorePointError(f"{tied.reason}, and any topic may depend on {name}")
 
 
 def _is_same(image: MetadataImage, other: MetadataImage) -> bool:
-    """Returns True if only rounds were claimed between them."""
-    return replace(image, end_offset=other.end_offset, round_number=other.round_number) == other
+    """Returns True if only restore points were claimed between them."""
+    return replace(image, end_offset=other.end_offset, restore_point_number=other.restore_point_number) == other
 
 
 def _offsets_sum(responses: Iterable[RoundResponse]) -> int:
