@@ -59,7 +59,7 @@ _ROLES_LOGGED_MAX: Final = 500
 """If more replicas change at once, their new roles are logged at level DEBUG, because logging would double the time."""
 _FLUSH_AGAIN_SECONDS: Final = 1.0
 """How long to wait before a failed flush is retried."""
-_OFFER_UNBEGUN_MS: Final = 10_000
+_OFFER_LEADERSHIPS_MS: Final = 10_000
 """How often a leader that cannot start because its disk is full offers the leadership to other brokers."""
 _RETRY_MS: Final = 5_000
 """How long to wait before retrying a replica whose log could not be created or emptied."""
@@ -122,11 +122,11 @@ class Partitions:
         self._is_new_history = False  # True while the first metadata after `klamm recover` is applied
         self._configs: dict[TopicId, tuple[TopicConfig, LogConfig]] = {}
         self._unsettled: dict[LeaderReplica, None] = {}  # leaders whose state depends on time
-        self._unbegun: dict[Partition, None] = {}  # leaders that cannot start because the disk is full
-        self._offer_unbegun_ms = 0  # when to offer their leaderships to other brokers again
+        self._leaders_waiting_for_space: dict[Partition, None] = {}  # they cannot start on a full disk
+        self._offer_leaderships_ms = 0  # when to offer their leaderships to other brokers again
         self._ask_log_starts_ms = 0  # when followers that wait for space next ask for their leaders' log start offsets
         # When to retry each replica whose log could not be created or emptied.
-        self._roleless: dict[TopicIdPartition, int] = {}
+        self._replicas_to_retry: dict[TopicIdPartition, int] = {}
         self.flushes_before_acks = False  # some topic has set flush.messages
         # Followers that are flushing, and fetch again afterwards.
         self._flushes: dict[Partition, asyncio.Task[None]] = {}
@@ -244,7 +244,7 @@ class Partitions:
     def replica_failed(self, partition: Partition, error: KafkaStorageError) -> None:
         if isinstance(error, DiskFullError) and partition.leader is not None:
             if partition.failure is not None:
-                self._unbegun[partition] = None
+                self._leaders_waiting_for_space[partition] = None
             # If all disks are full, keep the leadership. Otherwise the brokers would pass it around forever.
             if not self._has_successor(partition.leader):
                 partition.stop_offering_role()
@@ -374,13 +374,13 @@ class Partitions:
             self.problems.check_failed_logs()
             self._missing_records.tick()
             self.leaderless.tick()
-            if self._unbegun:
+            if self._leaders_waiting_for_space:
                 self._begin_leaderships(now_ms)
             gauges = self._log_dirs.gauges
             self._wake_those_without_space(gauges, now_ms)
             self.conflicts.tick(now_ms)
-            if self._roleless and not all(gauge.has_nothing_left for gauge in gauges):
-                await self._try_roleless(now_ms)
+            if self._replicas_to_retry and not all(gauge.has_nothing_left for gauge in gauges):
+                await self._retry_replicas(now_ms)
 
     def _wake_those_without_space(self, gauges: list[DiskGauge], now_ms: int) -> None:
         for gauge in gauges:
@@ -397,18 +397,18 @@ class Partitions:
 
         The others offer their leadership again from time to time, because another replica may have gained space.
         """
-        offers = now_ms >= self._offer_unbegun_ms
+        offers = now_ms >= self._offer_leaderships_ms
         if offers:
-            self._offer_unbegun_ms = now_ms + _OFFER_UNBEGUN_MS
-        for partition in tuple(self._unbegun):
+            self._offer_leaderships_ms = now_ms + _OFFER_LEADERSHIPS_MS
+        for partition in tuple(self._leaders_waiting_for_space):
             failure = partition.failure
             if partition.closed or partition.leader is None or failure is None:
-                del self._unbegun[partition]
+                del self._leaders_waiting_for_space[partition]
             elif not isinstance(failure, DiskFullError):  # the log has failed in another way since
-                del self._unbegun[partition]
+                del self._leaders_waiting_for_space[partition]
                 self._failure_sender.want(partition)
             elif not partition.log.disk.is_exhausted and partition.resume():
-                del self._unbegun[partition]
+                del self._leaders_waiting_for_space[partition]
             elif offers:
                 self.replica_failed(partition, failure)
 
@@ -418,9 +418,9 @@ class Partitions:
             if partition.epoch_state.waits_for_space and partition.log.disk is disk:
                 partition.stop_waiting_for_space()
 
-    async def _try_roleless(self, now_ms: int) -> None:
+    async def _retry_replicas(self, now_ms: int) -> None:
         async with self._changes:
-            due = [key for key, retry_ms in self._roleless.items() if retry_ms <= now_ms]
+            due = [key for key, retry_ms in self._replicas_to_retry.items() if retry_ms <= now_ms]
             await self._one_by_one(self._try_role, due)
             if due:
                 # The leader has no fetcher yet if no other partition is fetched from it.
@@ -429,7 +429,7 @@ class Partitions:
                 self.streams.metadata_changed()
 
     def _try_role(self, key: TopicIdPartition) -> None:
-        del self._roleless[key]
+        del self._replicas_to_retry[key]
         topic = self._image.topic_by_id(key.topic_id)
         image = self._image.partition(key.topic_id, key.partition)
         if topic is not None and image is not None and self.broker_id in image.replicas:
@@ -614,7 +614,7 @@ class Partitions:
             raise
 
     def _try_later(self, topic_id_partition: TopicIdPartition) -> None:
-        self._roleless[topic_id_partition] = self.clock.monotonic_ms() + _RETRY_MS
+        self._replicas_to_retry[topic_id_partition] = self.clock.monotonic_ms() + _RETRY_MS
 
     def _partition_for(self, local: LocalPartition) -> Partition:
         """Returns the replica, which is created if needed.
@@ -675,7 +675,7 @@ class Partitions:
 
     def _remove(self, local: LocalPartition, error: ErrorCode, *, is_cancelled: bool = False) -> None:
         topic_id_partition = local.topic_id_partition
-        self._roleless.pop(topic_id_partition, None)
+        self._replicas_to_retry.pop(topic_id_partition, None)
         self.absent.release(topic_id_partition)
         self.leaderless.removed((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         partition = self.by_key.pop((topic_id_partition.topic_id.bytes, topic_id_partition.partition), None)

@@ -590,7 +590,7 @@ def _error_or_divergence(
         if epoch < position.last_fetched_epoch or end_offset < position.fetch_offset:
             return EpochEndOffset(epoch=epoch, end_offset=end_offset)
         has_more_below = position.log_start_offset < log.log_start_offset == position.fetch_offset
-        if has_more_below and _may_have_parted(partition, position, broker_id):
+        if has_more_below and _may_have_diverged(partition, position, broker_id):
             return EpochEndOffset(epoch=epoch, end_offset=end_offset)
         if position.cleaned_by > position.fetch_offset:
             # The follower has copied a compacted range, but not yet the newer records that replaced the removed ones.
@@ -602,7 +602,7 @@ def _error_or_divergence(
     return ErrorCode.OFFSET_OUT_OF_RANGE if position.fetch_offset > log.log_end_offset else None
 
 
-def _may_have_parted(partition: Partition, position: Position, broker_id: BrokerId) -> bool:
+def _may_have_diverged(partition: Partition, position: Position, broker_id: BrokerId) -> bool:
     """Returns True if the logs may have diverged in records that this leader has already deleted.
 
     That is possible if the follower's last epoch is older than all that the leader knows, and its position has not been
