@@ -58,7 +58,11 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
         """Creates a consumer, and subscribes to `topics` if there are any.
 
+        :param topics: the names of the topics to read. Without any, call `subscribe` or `assign` later.
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `group_id`. `ConsumerArguments` describes
+            each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
+        :raises IllegalArgumentError: a topic is empty, or is not a string
         """
         self._config = consumer_config(arguments)
         self._core: ConsumerCore | None = None
@@ -240,7 +244,8 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         max_consecutive_failures: int = 10,
         concurrency: int = 1,
     ) -> None:
-        """Awaits `handler` for each record and commits it, as `Consumer.run` does.
+        """Awaits `handler` for each record and commits it, as `Consumer.run` does. That method describes the other
+        parameters and errors.
 
         A cancellation interrupts the running handlers, whose records stay uncommitted.
 
@@ -330,6 +335,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`.
 
         :param partitions: the partitions to move. The default is all assigned ones.
+        :raises IllegalStateError: a partition is not assigned, or the consumer has not got its partitions yet
         """
         return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(LATEST, partitions)))
 
@@ -382,6 +388,8 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
 
         The consumer knows the topics that it reads. If it was started without any, or after `topics`, it also knows all
         that existed at that time.
+
+        :param topic: the name of the topic
         """
         return self._of_core().known_partitions(topic)
 

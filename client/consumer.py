@@ -77,7 +77,11 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
         """Creates a consumer, and subscribes to `topics` if there are any.
 
+        :param topics: the names of the topics to read. Without any, call `subscribe` or `assign` later.
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `group_id`. `ConsumerArguments` describes
+            each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
+        :raises KafkaError: `subscribe` has failed, for example because the brokers refuse the login
         """
         self._config = consumer_config(arguments)
         refuse_async(self._config.deserializer, "Consumer")
@@ -349,6 +353,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`.
 
         :param partitions: the partitions to move. The default is all assigned ones.
+        :raises IllegalStateError: a partition is not assigned, or the consumer could not join within 10 seconds
         """
         self._join()
         self._seek_to(LATEST, partitions)
@@ -418,6 +423,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
         :return: the offset and timestamp of that record for each partition, or None if there is no such record
         :raises KafkaTimeoutError: a leader could not be reached
+        :raises IllegalArgumentError: a timestamp is negative, or is not a whole number
         """
         return self._offsets(checked_times(timestamps), timeout_ms)
 

@@ -22,10 +22,6 @@ _FIELDS: Final = (
 class ConsumerRecord(Generic[V_co, K_co]):
     """A record, as a consumer returns it. It has kafka-python's fields, and can be used like its named tuple.
 
-    `leader_epoch` is that of its batch. `timestamp_type` is 0 if the producer has set the time (CreateTime), 1 if the
-    broker has (LogAppendTime), and -1 if that is unknown. A size is -1 if the record has no such part. `checksum` is
-    always None.
-
     In annotations, `ConsumerRecord[Order]` has an `Order` as its value, and `ConsumerRecord[Order, str]` also a `str`
     as its key.
 
@@ -57,6 +53,23 @@ class ConsumerRecord(Generic[V_co, K_co]):
         serialized_value_size: int,
         serialized_header_size: int,
     ) -> None:
+        """Creates a record, for example to test a handler. Each parameter becomes the attribute with its name.
+
+        :param topic: the name of the topic
+        :param partition: the number of the partition, from 0
+        :param leader_epoch: the leader epoch of the record's batch, or None if it is unknown
+        :param offset: the position of the record in its partition
+        :param timestamp: the time of the record, in milliseconds since 1970
+        :param timestamp_type: 0 if the producer has set the time (CreateTime), 1 if the broker has (LogAppendTime), and
+            -1 if that is unknown
+        :param key: bytes or None, or the result of `key_type` or `key_deserializer`
+        :param value: bytes or None, or the result of `value_type` or `value_deserializer`
+        :param headers: a list of (name, value) tuples. None becomes an empty list.
+        :param checksum: always None
+        :param serialized_key_size: the size of the key in bytes, or -1 if there is no key
+        :param serialized_value_size: the size of the value in bytes, or -1 if there is no value
+        :param serialized_header_size: the bytes of all names and values of the headers, or -1 if there are none
+        """
         self.topic: Final = topic
         self.partition: Final = partition
         self.leader_epoch: Final = leader_epoch

@@ -57,6 +57,8 @@ class Producer(TransactionMethods, Generic[V, K]):
     def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
         """Creates a producer, which connects on first use.
 
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `linger_ms`. `ProducerArguments` describes
+            each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         self._config = producer_config(arguments)
@@ -181,6 +183,7 @@ class Producer(TransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
+        :raises IllegalStateError: the call would wait forever, as in a callback of the producer
         """
         self._started()
         self._thread.check()
@@ -208,6 +211,7 @@ class Producer(TransactionMethods, Generic[V, K]):
         :param topic: the name of the topic
         :param timeout_ms: the longest time to wait, in milliseconds. The default is `max_block_ms`.
         :raises KafkaTimeoutError: the topic is unknown after `timeout_ms`
+        :raises KafkaError: the brokers refuse the login or the topic
         """
         if not self._started().knows(topic):
             timeout_ms = self._config.max_block_ms if timeout_ms is None else timeout_ms
@@ -266,6 +270,8 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
         """Creates a producer, without connecting yet.
 
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `linger_ms`. `ProducerArguments` describes
+            each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         self._config = producer_config(arguments)
@@ -387,6 +393,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
         :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises KafkaTimeoutError: the time is over; the remaining records are still being sent
+        :raises IllegalStateError: the producer is not running
         """
         await flush_core(self._started(), timeout)
         await asyncio.sleep(0)  # the callbacks of the last futures may be scheduled behind this task
@@ -396,6 +403,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
         :param topic: the name of the topic
         :raises KafkaTimeoutError: the topic is unknown after `max_block_ms`
+        :raises KafkaError: the brokers refuse the login or the topic
         """
         core = self._started()
         if not core.knows(topic):

@@ -105,7 +105,11 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
         """Creates a share consumer, and calls `subscribe` if there are `topics`.
 
+        :param topics: the names of the topics with the jobs. Without any, call `subscribe` later.
+        :param arguments: keyword arguments, of which `group_id` is required. `ShareConsumerArguments` describes each
+            one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
+        :raises KafkaError: `subscribe` has failed
         """
         super().__init__(arguments)
         refuse_async(self._config.deserializer, "ShareConsumer")
@@ -121,6 +125,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
         :param topics: the names of one or more topics
         :raises KafkaTimeoutError: it could not join within `default_api_timeout_ms`
+        :raises IllegalArgumentError: there is no topic, or one is empty or not a string
         :raises KafkaError: the brokers refuse it, for example because a consumer group has this name
         """
         names = _topic_names(topics)
@@ -237,7 +242,11 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
         """Creates a share consumer, which subscribes to `topics` when it starts.
 
+        :param topics: the names of the topics with the jobs. Without any, call `subscribe` later.
+        :param arguments: keyword arguments, of which `group_id` is required. `ShareConsumerArguments` describes each
+            one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
+        :raises IllegalArgumentError: a topic is empty, or is not a string
         """
         super().__init__(arguments)
         self._first_topics = _topic_names(topics) if topics else []
@@ -246,6 +255,8 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         """Subscribes to the topics of the constructor. `async with` calls it.
 
         After `stop`, the consumer joins its group again, with the topics that it had last.
+
+        :raises KafkaError: `subscribe` has failed
         """
         if self._is_closed or self._runtime.thread.is_inherited:
             self._first_topics = self._topics or self._first_topics
@@ -259,6 +270,7 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
         :param topics: the names of one or more topics
         :raises KafkaTimeoutError: it could not join within `default_api_timeout_ms`
+        :raises IllegalArgumentError: there is no topic, or one is empty or not a string
         :raises KafkaError: the brokers refuse it, for example because a consumer group has this name
         """
         names = _topic_names(topics)

@@ -67,8 +67,11 @@ class OffsetAndMetadata(NamedTuple):
     """
 
     offset: int
+    """The offset of the next record to read."""
     metadata: str = ""
+    """Any text that you want to store with the offset."""
     leader_epoch: int | None = None
+    """The `leader_epoch` of the last record that was read, or None if it is unknown."""
 
 
 GivenOffsets = Mapping[TopicPartition, OffsetAndMetadata | int]
@@ -109,18 +112,22 @@ class ConsumerRebalanceListener:
         """Runs before partitions move to other members.
 
         You can still commit offsets for them here. With an eager assignor, these are all partitions at every rebalance.
+
+        :param revoked: the partitions that this consumer is about to give up
         """
 
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> Any:
-        """Runs after each rebalance with the new partitions, which can be none.
+        """Runs after each rebalance. Call `seek` here to choose where to start.
 
-        Call `seek` here to choose where to start.
+        :param assigned: the partitions that the rebalance has added to this consumer, which can be none
         """
 
     def on_partitions_lost(self, lost: set[TopicPartition]) -> Any:
         """Runs if other members already own the partitions, so that nothing can be committed.
 
         By default it calls `on_partitions_revoked`.
+
+        :param lost: the partitions that this consumer no longer owns
         """
         return self.on_partitions_revoked(lost)
 
@@ -144,12 +151,7 @@ class UpgradeType(IntEnum):
 
 @dataclass(frozen=True, slots=True, init=False)
 class ConfigResource:
-    """What has a configuration: a topic, a broker ("" for all), a broker's loggers, or a group.
-
-    A value of None in `configs` resets a key to its default.
-
-    When reading, the keys of `configs` select the entries to return. If there are none, all are returned.
-    """
+    """What has a configuration: a topic, a broker, a broker's loggers, or a group."""
 
     resource_type: ConfigResourceType
     name: str
@@ -158,8 +160,12 @@ class ConfigResource:
     def __init__(
         self, resource_type: ConfigResourceType | str, name: str, configs: Mapping[str, str | None] | None = None
     ) -> None:
-        """Creates a resource. As in kafka-python, the type can be given by its name, such as "TOPIC".
+        """Creates a resource for `Admin.describe_configs` or `Admin.alter_configs`.
 
+        :param resource_type: a `ConfigResourceType`, or its name in upper or lower case, such as "topic"
+        :param name: the name of the topic or group, or the broker's id as a string. "" stands for all brokers.
+        :param configs: new values by the names of their settings, where None resets a setting to its default. When you
+            describe the resource, only the names count: they select the settings to return, by default all.
         :raises ValueError: the type is unknown
         """
         if isinstance(resource_type, str):
@@ -190,10 +196,15 @@ class NewTopic:
     """A topic to create. For both counts, -1 means the cluster's default. `replica_assignments` replaces both."""
 
     name: str
+    """The name of the topic."""
     num_partitions: int = -1
+    """The number of partitions."""
     replication_factor: int = -1
+    """The number of replicas of each partition."""
     replica_assignments: Mapping[int, Sequence[int]] = field(default_factory=dict)
+    """For each partition's number, the ids of its brokers, with the preferred leader first."""
     topic_configs: Mapping[str, str] = field(default_factory=dict)
+    """The settings of the topic, such as `{"retention.ms": "86400000"}`."""
 
 
 class CreatedTopic(NamedTuple):
@@ -210,7 +221,9 @@ class NewPartitions:
     """Partitions to add. `total_count` is the new total number of partitions."""
 
     total_count: int
+    """The number of partitions afterwards, including those that exist."""
     new_assignments: Sequence[Sequence[int]] = ()
+    """For each added partition, the ids of its brokers. By default, the cluster chooses them."""
 
 
 class PartitionInfo(NamedTuple):
@@ -354,7 +367,11 @@ class QuorumInfo(NamedTuple):
     ] = ()  # those that only follow the metadata, according to the active controller
 
     def seconds_since_caught_up(self, node: QuorumNodeInfo) -> float | None:
-        """Returns how long a controller has been behind or silent, as the active one sees it, or None if unknown."""
+        """Returns how long a controller has been behind or silent, as the active one sees it.
+
+        :param node: one of `nodes` or `observers`
+        :return: the time in seconds, or None if it is unknown
+        """
         now_ms = next((peer.last_heard_ms for peer in self.nodes if peer.is_leader), None)
         if now_ms is None or node.last_caught_up_ms is None:
             return None
@@ -526,9 +543,13 @@ class AbortTransactionSpec(NamedTuple):
     """An open transaction in one partition, to be aborted by an operator."""
 
     topic_partition: TopicPartition
+    """The partition in which the transaction is open."""
     producer_id: int
+    """The id of its producer. `Admin.describe_producers` returns it, and both epochs."""
     producer_epoch: int
+    """The epoch of that producer."""
     coordinator_epoch: int = -1
+    """The epoch of the producer's coordinator, or -1 if the partition has seen none."""
 
 
 class OpenTransaction(NamedTuple):

@@ -132,7 +132,10 @@ class Producer(PlainProducer[V, K]):
         delay: float | timedelta | None = None,
         at: datetime | None = None,
     ) -> DeliveryFuture:
-        """Sends like the plain producer, and adds the header `traceparent` if traces are set up."""
+        """Sends a record as `klamm.client.Producer.send` does, with the same parameters and errors.
+
+        It adds the header `traceparent` if traces are set up.
+        """
         span, headers = _begin_send(self, topic, headers)
         try:
             future = super().send(topic, value, key, headers, partition, timestamp_ms, delay, at)
@@ -159,7 +162,10 @@ class AsyncProducer(PlainAsyncProducer[V, K]):
         delay: float | timedelta | None = None,
         at: datetime | None = None,
     ) -> AsyncDeliveryFuture:
-        """Sends like the plain producer, and adds the header `traceparent` if traces are set up."""
+        """Sends a record as `klamm.client.AsyncProducer.send` does, with the same parameters and errors.
+
+        It adds the header `traceparent` if traces are set up.
+        """
         span, headers = _begin_send(self, topic, headers)
         try:
             future = await super().send(topic, value, key, headers, partition, timestamp_ms, delay, at)
@@ -298,7 +304,10 @@ class Consumer(PlainConsumer[V, K]):
     def run(
         self, handler: Callable[[ConsumerRecord[V, K]], object], producer: PlainProducer | None = None, **options: Any
     ) -> None:
-        """Runs a service like the plain consumer, with a span for each call of the handler."""
+        """Runs a service as `klamm.client.Consumer.run` does, with a span for each call of the handler.
+
+        :param options: the keyword arguments of that method, such as `dead_letter_topic`
+        """
 
         @wraps(handler)
         def traced(record: ConsumerRecord[V, K]) -> object:
@@ -312,6 +321,8 @@ class Consumer(PlainConsumer[V, K]):
         """Returns a context manager in which all spans belong to the record, including those of other libraries.
 
         An exception marks the span as failed. Inside a loop, it uses the span that the record already has.
+
+        :param record: the record that the block works on. Its header `traceparent` names the parent of the span.
         """
         return _processing(self, record)
 
@@ -334,7 +345,12 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
         producer: PlainAsyncProducer | None = None,
         **options: Any,
     ) -> None:
-        """Runs a service like the plain consumer, with a span for each call of the handler."""
+        """Runs a service as `klamm.client.AsyncConsumer.run` does, with a span for each call of the handler.
+
+        :param handler: does the work for one record, and raises an exception if that fails
+        :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
+        :param options: the keyword arguments of that method, such as `dead_letter_topic` and `concurrency`
+        """
 
         @wraps(handler)
         async def traced(record: ConsumerRecord[V, K]) -> None:
@@ -348,7 +364,12 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
         await super().run(traced if _may_wrap(handler) else handler, producer, **options)
 
     def processing(self, record: ConsumerRecord) -> AbstractContextManager[Span]:
-        """Returns a context manager in which all spans belong to the record, like `Consumer.processing`."""
+        """Returns a context manager in which all spans belong to the record, including those of other libraries.
+
+        An exception marks the span as failed. Inside a loop, it uses the span that the record already has.
+
+        :param record: the record that the block works on. Its header `traceparent` names the parent of the span.
+        """
         return _processing(self, record)
 
     def __aiter__(self) -> _AsyncLoop[V, K]:  # type: ignore[override]  # each loop needs a span of its own

@@ -428,17 +428,24 @@ class TransactionMethods:
         :raises TransactionAbortedError: the transaction was aborted, and the block can be repeated
         :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         :raises KafkaTimeoutError: the brokers do not answer
+        :raises IllegalStateError: the producer has no `transactional_id`, a transaction is open already, or the
+            consumer has no `group_id`
         """
         return BlockingTransactionBlock(self._transactions, consumer, self._thread)
 
     def init_transactions(self) -> None:
         """Ends transactions that an earlier process with this `transactional_id` has left. The first
         `begin_transaction` does this, too.
+
+        :raises IllegalStateError: the producer has no `transactional_id`, or is closed
         """
         self._thread.run(self._transactions.initialize())
 
     def begin_transaction(self) -> None:
-        """Begins a transaction. Without one, `send` raises an IllegalStateError."""
+        """Begins a transaction. Without one, `send` raises an IllegalStateError.
+
+        :raises IllegalStateError: the producer has no `transactional_id`, or a transaction is open already
+        """
         self._thread.run(self._transactions.begin())
 
     def send_offsets_to_transaction(
@@ -457,6 +464,9 @@ class TransactionMethods:
             refuse the offsets of a consumer that has lost its partitions, and you must move the consumer back yourself
             after an abort.
         :raises TransactionAbortableError: the transaction has failed, for example after a rebalance; abort it
+        :raises IllegalStateError: no transaction is open
+        :raises IllegalArgumentError: an offset is not valid, or both `group_metadata` and `group_id` are given, or
+            neither
         """
         self._thread.run(self._transactions.send_offsets(offsets, _one_group(group_metadata, group_id)))
 
@@ -466,11 +476,16 @@ class TransactionMethods:
         :raises KafkaTimeoutError: it may or may not be committed after `max_block_ms`; call this again to find out
         :raises TransactionAbortableError: it has failed; call `abort_transaction`, and send its records again
         :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
+        :raises IllegalStateError: no transaction is open
         """
         self._thread.run(self._transactions.commit())
 
     def abort_transaction(self) -> None:
-        """Aborts the transaction. Readers with `isolation_level="read_committed"` will never see its records."""
+        """Aborts the transaction. Readers with `isolation_level="read_committed"` will never see its records.
+
+        :raises InvalidTxnStateError: a `commit_transaction` that timed out had committed the transaction after all
+        :raises IllegalStateError: no transaction is open
+        """
         self._thread.run(self._transactions.abort())
 
 

@@ -147,12 +147,19 @@ class AccessControlEntry:
     """An ACL: one rule that allows or denies an operation on a resource."""
 
     resource_type: ResourceType
+    """The kind of resource, such as TOPIC or GROUP."""
     pattern_type: PatternType
+    """LITERAL for the resource with this name, or PREFIXED for all whose names begin with it."""
     name: str
+    """The name of the resource, or "*" with LITERAL for all. That of the cluster is "kafka-cluster"."""
     principal: str
+    """The user, such as "User:shop", or "User:*" for all."""
     host: str
+    """The client's IP address, a network such as "10.0.0.0/8", or "*" for all."""
     operation: Operation
+    """What the user may or may not do, such as READ. ALL stands for every operation."""
     permission: Permission
+    """ALLOW or DENY."""
 
     def __str__(self) -> str:
         verb = "may" if self.permission is Permission.ALLOW else "may not"
@@ -216,7 +223,10 @@ class AccessControlEntry:
 
 @dataclass(frozen=True, slots=True)
 class AccessControlFilter:
-    """Selects ACLs. None and ANY match everything."""
+    """Selects ACLs by the fields of `AccessControlEntry`. None and ANY match everything.
+
+    With the pattern type MATCH, it selects all ACLs that apply to `name`, including those for a prefix or for "*".
+    """
 
     resource_type: ResourceType = ResourceType.ANY
     pattern_type: PatternType = PatternType.ANY
@@ -228,12 +238,18 @@ class AccessControlFilter:
 
     @classmethod
     def exactly(cls, entry: AccessControlEntry) -> AccessControlFilter:
-        """Returns the filter that matches only this entry."""
+        """Returns the filter that matches only this entry.
+
+        :param entry: the ACL to match, for example one that you want to delete
+        """
         resource = entry.resource_type, entry.pattern_type, entry.name
         return cls(*resource, entry.principal, entry.host, entry.operation, entry.permission)
 
     def matches(self, entry: AccessControlEntry) -> bool:
-        """Returns True if the entry matches this filter."""
+        """Returns True if the entry matches this filter.
+
+        :param entry: the ACL to test
+        """
         return (
             self.resource_type in (ResourceType.ANY, entry.resource_type)
             and self._matches_name(entry)

@@ -34,7 +34,10 @@ class Restore(NamedTuple):
     """For each restored partition, the first offset that may have belonged to a lost record."""
 
     def end_of(self, partition: int) -> int:
-        """Returns the restored end of a partition. It is 0 for one that the backup lacked."""
+        """Returns the restored end of a partition. It is 0 for one that the backup lacked.
+
+        :param partition: the number of the partition, from 0
+        """
         return self.ends[partition] if partition < len(self.ends) else 0
 
 

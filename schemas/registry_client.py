@@ -26,9 +26,15 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 
 class RegistryError(Exception):
-    """A request has failed. `status` is that of HTTP, or 0; `code` is the registry's, such as 40401, or the status."""
+    """A request to a schema registry has failed."""
 
     def __init__(self, message: str, status: int = 0, code: int = 0) -> None:
+        """Creates an error with the attributes `status` and `code`.
+
+        :param message: what has failed
+        :param status: the HTTP status, or 0 if there was no usable response
+        :param code: the registry's own error code, such as 40401. The default is the status.
+        """
         super().__init__(message)
         self.status = status
         self.code = code or status

@@ -63,6 +63,7 @@ def scan(
         orders = polars.DataFrame(scan("orders"))
         print(orders.group_by("item").len())
 
+    :param topic: the name of the topic
     :param offset: as for `klamm consume --offset`, such as "-100" or "@-1h". It ends at the records that exist now
     :param partitions: their numbers; None for all
     :param columns: only these columns, such as ["price", "_offset"]. Other fields of JSON are then not decoded
@@ -76,9 +77,11 @@ def scan(
     :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use.
         If a range of JSON has at most ten times as many, all of them do
     :param progress: show a bar while it is read in a terminal or a notebook
-    :raises KafkaError: the brokers do not answer, or the topic or a partition does not exist
+    :param connection: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments`
+        describes each one.
     :raises RegistryError: the registry does not answer
     :raises ValueError: an argument is not valid
+    :raises KafkaError: the brokers do not answer, or the topic or a partition does not exist
     """
     wanted = offset if isinstance(offset, RecordRange) else parse_offset_range(str(offset), time.time_ns() // 10**6)
     if raw and schema is not None:
@@ -192,7 +195,11 @@ class Scan:
         return self.reader().__arrow_c_stream__(requested_schema)
 
     def split(self, n: int) -> list[Scan]:
-        """Returns `n` scans with this schema and equally many offsets. Together they have each row once."""
+        """Returns `n` scans with this schema and equally many offsets. Together they have each row once.
+
+        :param n: the number of parts, for example one for each process that reads them
+        :raises ValueError: `n` is less than 1
+        """
         if n < 1:
             raise ValueError("n must be at least 1")
         parts: list[Ranges] = [{} for _ in range(n)]

@@ -68,15 +68,20 @@ def write(
         prices = polars.DataFrame({"item": ["tea", "milk"], "cents": [350, 120]})
         print(write("prices", prices, key="item"), "records written")
 
+    :param topic: the name of the topic
     :param frame: anything with `__arrow_c_stream__`, such as a frame of polars or pandas, a query of DuckDB, or a scan
     :param key: the column with the keys, or a list of columns for keys with fields. They also stay in the value.
     :param format: for a subject that does not exist yet. The default is Avro, or plain JSON if no registry is known.
     :param message: the name of the values' Protobuf message, if it is not the first one of its schema
     :param transactional_id: readers of committed records see all rows or none. The call may take up to 15 minutes.
     :param prefix: of the columns that `scan` adds, such as `_key` and `_timestamp`
+    :param arguments: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments` describes
+        each one.
     :raises InvalidRecordError: a row does not fit the schema; the message has its number, counted from 0
     :raises InvalidSchemaError: the format has no type for a column, the subject has another format or a rule that
         writers must apply, or the topic's newest records have schemas and no registry is known
+    :raises TypeError: `frame` is not a table
+    :raises ValueError: another argument is not valid
     :raises KafkaError: a record was not acknowledged. A note on each error says which rows were written.
     """
     if format not in (None, "avro", "protobuf", "json"):

@@ -81,6 +81,8 @@ class AsyncAdmin(
 ):
     """The admin client for asyncio. It is bound to the event loop that first uses it.
 
+    `Admin` describes the errors that all methods share.
+
     Example:
 
         import asyncio
@@ -96,6 +98,8 @@ class AsyncAdmin(
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """Creates an admin client, which connects on first use.
 
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `request_timeout_ms`. `CommonArguments`
+            describes each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         self._config = admin_config(arguments)
@@ -189,6 +193,7 @@ class AsyncAdmin(
         :param topics: the names of the topics. The default is all topics.
         :param broker_id: the broker to ask, by default any. One that is cut off has old information.
         :raises UnknownTopicOrPartitionError: a topic does not exist
+        :raises NodeNotReadyError: no broker responds, or the one with `broker_id` is unknown or not running
         """
         names = None if topics is None else list(topics)
         response = await self._metadata(names, broker_id)
@@ -219,6 +224,7 @@ class AsyncAdmin(
                     print(broker)
 
         :param broker_id: the broker to ask, by default any. One that is cut off has old information.
+        :raises NodeNotReadyError: no broker responds, or the one with `broker_id` is unknown or not running
         """
         response = await self._call("DescribeCluster", pb.DescribeClusterRequest(), None, broker_id)
         quorum = quorum_info(response.quorum) if response.HasField("quorum") else None
@@ -281,7 +287,11 @@ class AsyncAdmin(
         }
 
     async def list_config_resources(self, resource_types: Iterable[ConfigResourceType] = ()) -> list[ConfigResource]:
-        """Returns the resources of these types, or of all (KIP-1142). Groups count if they have a setting."""
+        """Returns the resources that have a configuration (KIP-1142). A group is listed only if it has a setting.
+
+        :param resource_types: list only resources of these types. The default is all.
+        :raises ClusterAuthorizationFailedError: the user lacks DescribeConfigs on the cluster
+        """
         request = pb.ListConfigResourcesRequest(resource_types=list(map(int, resource_types)))  # type: ignore[arg-type]
         response = await self._call("ListConfigResources", request, None)
         return [
@@ -329,12 +339,18 @@ class AsyncAdmin(
         leader: int | None = None,
         timeout_ms: int | None = None,
     ) -> dict[TopicPartition, KafkaError | None]:
-        """Makes the preferred replicas leaders again, by default of all partitions. Returns the result for each
-        partition.
+        """Makes the preferred replicas leaders again, or holds an unclean election (KIP-460).
 
-        With `unclean=True`, a replica that may lack acknowledged records can become leader if no other is available:
-        the one with the best log. If you also name the partitions and a `leader`, that broker leads them from now on,
-        even in place of another one, and the other replicas set aside the records that it lacks.
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples. The default is all partitions that need
+            an election.
+        :param unclean: pass True to give a partition without a leader the replica with the best log, although that may
+            lack acknowledged records
+        :param leader: the id of the broker that leads the partitions from now on, even in place of another leader. The
+            other replicas set aside the records that it lacks. It requires `unclean` and `partitions`.
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :return: for each partition, None if it has got a new leader, or else an error such as `ElectionNotNeededError`,
+            `PreferredLeaderNotAvailableError` or `EligibleLeadersNotAvailableError`
+        :raises InvalidRequestError: `leader` is given without `unclean` or without `partitions`
         """
         command = cmd.ElectLeadersCommand(
             election_type=cmd.ELECTION_UNCLEAN if unclean else cmd.ELECTION_PREFERRED,
@@ -348,11 +364,16 @@ class AsyncAdmin(
     async def give_up_damaged(
         self, partition: Partition, *, force: bool = False, timeout_ms: int | None = None
     ) -> list[tuple[int, int]]:
-        """Gives up the records of a partition that are damaged on every replica, so that consumers and followers skip
-        them. Returns their offsets as (first, end); the end is the first offset that is kept.
+        """Gives up the records of a partition that are damaged on every replica. Consumers and followers then skip
+        them.
 
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :param force: pass True to give them up even if a replica that may have them does not answer
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :return: the offsets that were given up, as (first, end) tuples. The end is the first offset that is kept.
         :raises PolicyViolationError: a replica that may have them does not answer, and `force` is not set
         :raises LeaderNotAvailableError: the partition has no leader
+        :raises UnknownTopicOrPartitionError: the partition does not exist
         """
         topic, number = partition
         (info,) = await self.describe_topics([topic])
@@ -368,7 +389,9 @@ class AsyncAdmin(
     async def alter_partition_reassignments(
         self, reassignments: Mapping[Partition, Sequence[int] | None], timeout_ms: int | None = None
     ) -> None:
-        """Starts to move partitions to other brokers (KIP-455), without waiting for the end. None cancels a move.
+        """Starts to move partitions to other brokers (KIP-455), without waiting for the end.
+
+        An error is that of the first partition that failed. The other moves may have begun.
 
         Example:
 
@@ -377,6 +400,14 @@ class AsyncAdmin(
             with Admin() as admin:
                 admin.alter_partition_reassignments({("orders", 0): [2, 3]})
                 print(admin.list_partition_reassignments())  # what is still moving
+
+        :param reassignments: for each partition, the ids of the brokers that should have its replicas, with the
+            preferred leader first. None cancels the partition's move.
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :raises UnknownTopicOrPartitionError: a partition does not exist
+        :raises InvalidReplicationAssignmentError: the list of brokers is not valid, or the partition would be left
+            without a usable replica
+        :raises NoReassignmentInProgressError: there is no move to cancel
         """
         command = cmd.AlterPartitionReassignmentsCommand()
         for (topic, partition), replicas in reassignments.items():
@@ -392,7 +423,10 @@ class AsyncAdmin(
     async def list_partition_reassignments(
         self, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, Reassignment]:
-        """Returns the moves in progress, by default of all partitions."""
+        """Returns the moves in progress. Partitions that are not moving are left out.
+
+        :param partitions: the partitions to look up. The default is all.
+        """
         if partitions is not None and not partitions:
             return {}
         request = pb.ListPartitionReassignmentsRequest(partitions=_references(partitions or ()))
@@ -419,12 +453,15 @@ class AsyncAdmin(
     async def alter_replica_log_dirs(
         self, broker_id: int, log_dirs: Mapping[TopicPartition, str]
     ) -> dict[TopicPartition, KafkaError | None]:
-        """Begins to move replicas of a broker to the log directories with these paths (KIP-113).
+        """Begins to move replicas of a broker between its log directories (KIP-113).
 
         `describe_log_dirs` shows the progress. To cancel a move, name the directory that the replica is in.
 
+        :param broker_id: the id of the broker that has the replicas
+        :param log_dirs: for each partition, the path of its new directory, as `describe_log_dirs` shows it
         :return: for each partition None, or LogDirNotFoundError, or KafkaStorageError if a disk has failed or lacks the
             space. With ReplicaNotAvailableError, the broker has no such replica, and creates it there if it gets one.
+        :raises NodeNotReadyError: the broker is unknown or not running
         """
         replicas = [pb.ReplicaLogDir(topic=name[0], partition=name[1], log_dir=path) for name, path in log_dirs.items()]
         request = pb.AlterReplicaLogDirsRequest(replicas=replicas)
@@ -433,18 +470,24 @@ class AsyncAdmin(
         return {name: None if code is ErrorCode.NONE else error_for(code) for name, code in codes}
 
     async def unregister_broker(self, broker_id: int, timeout_ms: int | None = None) -> None:
-        """Removes a broker that will not come back.
+        """Removes a broker that will not come back. Its replicas stay assigned to it until you move them.
 
-        :raises KafkaError: it is running, is unknown, or has the last copy of a partition
+        :param broker_id: the id of the broker, which must be stopped
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :raises BrokerIdNotRegisteredError: there is no such broker
+        :raises InvalidRequestError: the broker is running, or has the last copy of a partition
         """
         response = await self._call("UnregisterBroker", pb.UnregisterBrokerRequest(broker_id=broker_id), timeout_ms)
         _raise_first([(f"broker {broker_id}", response)])
 
     async def set_broker_maintenance(self, broker_id: int, in_maintenance: bool, timeout_ms: int | None = None) -> None:
-        """Moves all leaderships away from a broker and keeps them away, until it is called with False.
+        """Moves all leaderships away from a broker and keeps them away, or ends that.
 
         The broker keeps replicating, and leads only what no other replica in sync can lead.
 
+        :param broker_id: the id of the broker
+        :param in_maintenance: True begins the maintenance, and False ends it
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
         :raises BrokerIdNotRegisteredError: there is no such broker
         """
         command = cmd.SetBrokerMaintenanceCommand(broker_id=broker_id, in_maintenance=in_maintenance)
@@ -457,10 +500,18 @@ class AsyncAdmin(
         validate_only: bool = False,
         upgrade_type: UpgradeType = UpgradeType.UPGRADE,
     ) -> None:
-        """Raises `metadata.version`, after every node has the new version of Klamm. Nodes of older versions can then no
-        longer take part. So far no version can be lowered again, whatever the `upgrade_type`.
+        """Raises `metadata.version`, after every node has the new version of Klamm.
 
-        :raises InvalidUpdateVersionError: a controller does not know this level, or it is lower than the present one
+        Nodes of older versions can then no longer take part.
+
+        :param metadata_version: the new level. `Admin.describe_cluster` returns the present one, and the newest that a
+            broker knows.
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :param validate_only: pass True to check the request without changing anything
+        :param upgrade_type: Kafka's kind of change. So far no level can be lowered, so only an upgrade changes
+            anything.
+        :raises InvalidUpdateVersionError: a node does not know this level, it is lower than the present one, or it is
+            higher and `upgrade_type` is a downgrade
         """
         command = cmd.UpdateFeaturesCommand(
             metadata_version=metadata_version, validate_only=validate_only, upgrade_type=upgrade_type
@@ -470,8 +521,11 @@ class AsyncAdmin(
     async def add_controller(self, controller_id: int, timeout_ms: int | None = None) -> None:
         """Adds a controller to the quorum, after it was started to join (KIP-853). It first copies the metadata.
 
+        :param controller_id: the `node.id` of the new controller
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
         :raises DuplicateVoterError: it already has a vote
         :raises ResourceNotFoundError: no such controller follows the metadata
+        :raises PolicyViolationError: the quorum cannot take it, for example because it has its largest size
         """
         command = cmd.AddControllerCommand(controller_id=controller_id)
         await self._call("AddController", pb.AddControllerRequest(command=command), timeout_ms)
@@ -479,8 +533,10 @@ class AsyncAdmin(
     async def remove_controller(self, controller_id: int, timeout_ms: int | None = None) -> None:
         """Takes away a controller's vote, whether it runs or not. If it is the active one, another takes over first.
 
+        :param controller_id: the `node.id` of the controller
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
         :raises VoterNotFoundError: it has no vote
-        :raises PolicyViolationError: too few of the others are running
+        :raises PolicyViolationError: it is the only controller, or too few of the others are running
         """
         command = cmd.RemoveControllerCommand(controller_id=controller_id)
         await self._call("RemoveController", pb.RemoveControllerRequest(command=command), timeout_ms)
@@ -589,6 +645,11 @@ def _blocking(
 class Admin:
     """The admin client for threads. `AsyncAdmin` has the same methods for asyncio.
 
+    Each method names its own errors. Any method that calls the cluster can also raise a `RetriableError` if the cluster
+    does not respond in time, and a change may then have been made or not. If the user lacks a permission, it raises an
+    error such as `ClusterAuthorizationFailedError` or `TopicAuthorizationFailedError`. After `close`, it raises an
+    `IllegalStateError`.
+
     Example:
 
         from klamm.client import Admin
@@ -601,6 +662,8 @@ class Admin:
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """Creates an admin client, which connects on first use.
 
+        :param arguments: keyword arguments, such as `bootstrap_servers` and `request_timeout_ms`. `CommonArguments`
+            describes each one, with its unit and default.
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         self._admin = AsyncAdmin(**arguments)

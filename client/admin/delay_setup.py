@@ -39,6 +39,9 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
         """Returns how many delayed records have not arrived in these topics yet, or None if a leader does not answer.
 
         A record that is being moved just then can count twice, but none is left out.
+
+        :param topics: the names of the topics that the records were sent to. One without delays adds nothing to the
+            count.
         """
         delay_topics = [
             topic for topic in await self.describe_topics() if topic.delays_for and topic.main_topic in topics
@@ -57,6 +60,7 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
 
         It can be called again at any time. To create them, you also need Write and DescribeConfigs on `topic`.
 
+        :param topic: the name of the topic that producers send the delayed records to
         :raises UnknownTopicOrPartitionError: the topic does not exist
         :raises InvalidTopicError: an ordinary topic has one of the names, or a deleted topic has left its own behind
         """

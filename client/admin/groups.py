@@ -189,10 +189,17 @@ class AsyncGroupAdmin:
         group_instance_ids: Collection[str] = (),
         reason: str = "removed by an administrator",
     ) -> None:
-        """Removes members by their ids, or static members by their instance ids (KIP-345), by default all. A member
-        that is still running joins again as soon as it notices.
+        """Removes members from a group: those that you name, or else all.
 
+        A member that is still running joins again as soon as it notices.
+
+        :param group_id: the name of the group
+        :param member_ids: the ids of the members, as `Admin.describe_consumer_groups` returns them. An empty list
+            removes none.
+        :param group_instance_ids: the instance ids of static members (KIP-345)
+        :param reason: why they are removed, which is passed on to the group's coordinator
         :raises UnknownMemberIdError: there is no such member
+        :raises GroupIdNotFoundError: no member is named, and the group does not exist
         """
         if member_ids is None and not group_instance_ids:
             described = (await self.describe_consumer_groups([group_id]))[group_id]
@@ -241,11 +248,7 @@ class AsyncGroupAdmin:
     async def list_offsets(
         self, partitions: Mapping[Partition, int], *, within_ms: int | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Returns offsets by time: ms since 1970, -2 for the earliest offset, -1 for the end. None means that there is
-        no such record.
-
-        -3 is the record with the largest timestamp. For tiered topics, -4 is the first offset on the leader's disk, -5
-        the last one in the bucket, and -6 the first one that is not uploaded.
+        """Looks up an offset in each partition: the earliest one, the end, or the first one at or after a time.
 
         Example:
 
@@ -256,7 +259,12 @@ class AsyncGroupAdmin:
                 end = admin.list_offsets({partition: -1})[partition]
                 print("the next record gets the offset", end.offset)
 
-        :param within_ms: after this time, return what is known, without the other partitions
+        :param partitions: for each partition, a time in milliseconds since 1970, or one of these numbers: -1 for the
+            end, -2 for the earliest offset, and -3 for the record with the largest timestamp. For tiered topics, -4 is
+            the first offset on the leader's disk, -5 the last one in the bucket, and -6 the first one that is not
+            uploaded.
+        :param within_ms: after this many milliseconds, return what is known, without the other partitions
+        :return: the offset and timestamp for each partition, or None if there is no such record
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
         """
         cluster = self._client()

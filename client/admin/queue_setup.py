@@ -49,6 +49,8 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
 
         If queues share that topic, the dead letters of the others count too. None means that the number is not known,
         because a leader does not answer, or you may not describe the settings of the group or its topic.
+
+        :param group_id: the name of the queue. The count is 0 if it has no dead-letter topic.
         """
         resource = ConfigResource(ConfigResourceType.GROUP, group_id)
         try:
@@ -99,11 +101,12 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
 
         :param name: the name of the queue, which its workers pass as `group_id`
         :param topics: the topics with the jobs. Default: those that the queue has already, or else `name`
-        :param partitions: for topics that are created. Default: the cluster's
+        :param partitions: the number of partitions of the topics that are created. Default: the cluster's
         :param attempts: the most deliveries of a job, 1 to 100. Default: 20
-        :param backoff_ms: the pause after the first attempt. It doubles with each further one. Default: 5 s
-        :param max_backoff_ms: the longest pause, up to 7 days. Default: 1 h
-        :param lock_ms: how long a job stays locked unless its lock is renewed, 5 s to 12 h. Default: 30 s
+        :param backoff_ms: the pause after the first attempt, in milliseconds. It doubles with each further one.
+            Default: 5 s
+        :param max_backoff_ms: the longest pause in milliseconds, up to 7 days. Default: 1 h
+        :param lock_ms: how many milliseconds a job stays locked unless its lock is renewed, 5 s to 12 h. Default: 30 s
         :param dead_letter_topic: "" for none. Default: "dlq." and `name`
         :param delays: whether to set the topics up for delayed jobs (`ensure_delays`)
         :param settings: any other settings of the group
@@ -111,6 +114,7 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         :raises GroupIdNotFoundError: the group is of another type
         :raises GroupAuthorizationFailedError: the user may not set up the group
         :raises TopicAuthorizationFailedError: the user may not create a topic that is missing
+        :raises IllegalArgumentError: the dead-letter topic is one of the queue's own topics
         """
         named = {ATTEMPTS: attempts, BACKOFF: backoff_ms, BACKOFF_MAX: max_backoff_ms, LOCK: lock_ms}
         merged = {**named, DEAD_LETTER_TOPIC: dead_letter_topic}.items()

@@ -49,7 +49,8 @@ class AsyncRecordAdmin:
         """Returns what partitions have on disk and in the bucket (KIP-405). Those of topics that are not tiered are
         left out.
 
-        :param within_ms: after this time, return what is known, without the other partitions
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
+        :param within_ms: after this many milliseconds, return what is known, without the other partitions
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
         """
         cluster = self._client()
@@ -118,10 +119,13 @@ class AsyncRecordAdmin:
     ) -> int:
         """Appends record batches of another log at their own offsets, and returns the committed end of the partition.
 
-        The topic must have the setting `klamm.copy.of`, which it usually gets when it is created. Nothing is
-        appended unless the partition ends at `expected_end`. So a retry doubles nothing, and -1 only asks for the end.
-        A leader change may keep only the first batches: always go on from the end that is returned.
+        The topic must have the setting `klamm.copy.of`, which it usually gets when it is created. A leader change may
+        keep only the first batches: always go on from the end that is returned.
 
+        :param partition: the `TopicPartition` to append to
+        :param topic_id: the id of its topic in this cluster, as `Admin.describe_topics` returns it
+        :param expected_end: the offset at which the partition must end, or nothing is appended. So a retry doubles
+            nothing, and -1 only asks for the end.
         :param batches: complete batches of format v2, up to 128 MiB in all, with rising offsets and perhaps gaps. The
             first must not begin before `expected_end`.
         :param start_offset: if it is after `expected_end`, the records before it are deleted, and the partition goes on
@@ -130,6 +134,7 @@ class AsyncRecordAdmin:
         :raises PolicyViolationError: the topic is not a copy
         :raises InvalidRecordError: a batch is incomplete or damaged, or its offset is too low; nothing was appended
         :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
+        :raises MessageSizeTooLargeError: `batches` is larger than 128 MiB
         """
         if len(batches) > RECORD_BATCH_BYTES_MAX:
             raise MessageSizeTooLargeError(f"{partition}: at most {RECORD_BATCH_BYTES_MAX} bytes can be copied at once")

@@ -78,9 +78,11 @@ class AsyncSecurityAdmin:
     # --- ACLs ------------------------------------------------------------------------------------------------
 
     async def describe_acls(self, acl_filter: AccessControlFilter | None = None) -> list[AccessControlEntry]:
-        """Returns the ACLs that a filter matches, by default all.
+        """Returns the ACLs that a filter matches.
 
-        :raises KafkaError: SECURITY_DISABLED if the cluster has no authorizer
+        :param acl_filter: selects the ACLs. The default is all.
+        :raises SecurityDisabledError: the cluster has no authorizer
+        :raises ClusterAuthorizationFailedError: the user may not describe the cluster
         """
         wanted = (acl_filter or AccessControlFilter()).to_message()
         response = await self._call("DescribeAcls", pb.DescribeAclsRequest(filter=wanted), None)
@@ -88,6 +90,8 @@ class AsyncSecurityAdmin:
 
     async def create_acls(self, acls: Iterable[AccessControlEntry], timeout_ms: int | None = None) -> None:
         """Adds ACLs. One that exists already stays as it is.
+
+        An error is that of the first ACL that failed. The others may have been created.
 
         Example:
 
@@ -107,7 +111,12 @@ class AsyncSecurityAdmin:
                 admin.create_acls([shop_may_write])
                 print(admin.describe_acls())
 
-        :raises KafkaError: for the first one that is not valid; the others may have been created
+        :param acls: an `AccessControlEntry` for each rule
+        :param timeout_ms: how long the cluster may take for each 1,000 ACLs, in milliseconds. The default is
+            `request_timeout_ms`.
+        :raises InvalidRequestError: an ACL is not valid
+        :raises PolicyViolationError: the cluster would have too many ACLs
+        :raises SecurityDisabledError: the cluster has no authorizer
         """
         for some in _batches(acls):
             command = cmd.CreateAclsCommand(entries=[entry.to_message() for entry in some])
@@ -117,7 +126,13 @@ class AsyncSecurityAdmin:
     async def delete_acls(
         self, acl_filters: Iterable[AccessControlFilter], timeout_ms: int | None = None
     ) -> list[AccessControlEntry]:
-        """Removes all ACLs that any of the filters matches, and returns them."""
+        """Removes all ACLs that any of the filters matches, and returns them.
+
+        :param acl_filters: the filters. An `AccessControlFilter` without arguments matches every ACL.
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :raises PolicyViolationError: the filters match too many ACLs for one request; none was removed
+        :raises SecurityDisabledError: the cluster has no authorizer
+        """
         command = cmd.DeleteAclsCommand(filters=[acl_filter.to_message() for acl_filter in acl_filters])
         response = await self._call("DeleteAcls", pb.DeleteAclsRequest(command=command), timeout_ms)
         _raise_first(response.result.filters)
@@ -157,9 +172,15 @@ class AsyncSecurityAdmin:
                 admin.set_password("shop", password)
                 print(admin.describe_user_scram_credentials())
 
-        :param mechanism: the only one to change; with any other one, the old password stays valid. By default all that
-            the user has, or SCRAM-SHA-512 for a new user
-        :raises KafkaError: name, mechanism or iterations (4096 to 16384) are not valid
+        :param user: the name of the user, without "User:"
+        :param password: the new password
+        :param mechanism: "SCRAM-SHA-256" or "SCRAM-SHA-512", to change only that one; with the other, the old password
+            stays valid. The default is all that the user has, or SCRAM-SHA-512 for a new user.
+        :param iterations: how often the password is hashed, from 4096 to 16384
+        :param timeout_ms: how long the cluster may take for each mechanism, in milliseconds. The default is
+            `request_timeout_ms`.
+        :raises UnacceptableCredentialError: the name is empty or too long, or `iterations` is out of range
+        :raises UnsupportedSaslMechanismError: the mechanism is unknown
         """
         if not SCRAM_ITERATIONS <= iterations <= _ITERATIONS_MAX:
             message = f"iterations must be between {SCRAM_ITERATIONS} and {_ITERATIONS_MAX}"
@@ -190,9 +211,14 @@ class AsyncSecurityAdmin:
         await self._alter(pb.AlterUserScramCredentialsRequest(upsertions=[upsertion]), timeout_ms)
 
     async def delete_password(self, user: str, mechanism: str | None = _DEFAULT, timeout_ms: int | None = None) -> None:
-        """Deletes the user's credential for this mechanism, or for all if it is None.
+        """Deletes a user's password for one mechanism, or for all.
 
-        :raises KafkaError: the user has no such credential
+        :param user: the name of the user, without "User:"
+        :param mechanism: "SCRAM-SHA-256" or "SCRAM-SHA-512", or None for all that the user has
+        :param timeout_ms: how long the cluster may take for each mechanism, in milliseconds. The default is
+            `request_timeout_ms`.
+        :raises ResourceNotFoundError: the user has no such password
+        :raises UnsupportedSaslMechanismError: the mechanism is unknown
         """
         for mechanism_name in await self._mechanisms_of(user) if mechanism is None else [mechanism]:
             request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, mechanism_name, 0)])
@@ -201,15 +227,17 @@ class AsyncSecurityAdmin:
     async def replace_secret(self, timeout_ms: int | None = None) -> None:
         """Replaces the secret that signs login tokens. Older tokens are refused, and the SDK's clients log in again.
 
-        :raises KafkaError: this user lacks Alter on the cluster
+        :param timeout_ms: how long the cluster may take, in milliseconds. The default is `request_timeout_ms`.
+        :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
         """
         await self._call("ReplaceSecret", pb.ReplaceSecretRequest(), timeout_ms)
 
     async def export_scram_credentials(self, users: Iterable[str]) -> list[StoredCredential]:
         """Returns what the cluster stores of these users' passwords, for a backup. Keep it as safe as the passwords.
 
-        :raises KafkaError: CLUSTER_AUTHORIZATION_FAILED unless this client is a super user, INVALID_REQUEST if it is on
-            another machine and does not use TLS
+        :param users: the names of the users, without "User:"
+        :raises ClusterAuthorizationFailedError: this client is not a super user
+        :raises InvalidRequestError: this client is on another machine, and does not use TLS
         """
         names = {number: name for name, number in SCRAM_MECHANISMS.items()}
         credentials = []
@@ -233,7 +261,13 @@ class AsyncSecurityAdmin:
     ) -> None:
         """Restores exported credentials. They replace the current passwords of these users.
 
-        :raises KafkaError: for the first one that is not valid; the others may have been changed
+        An error is that of the first credential that failed. The others may have been restored.
+
+        :param credentials: the result of `Admin.export_scram_credentials`
+        :param timeout_ms: how long the cluster may take for each request, in milliseconds. A request has up to 1,000
+            credentials of one mechanism. The default is `request_timeout_ms`.
+        :raises UnacceptableCredentialError: the name, iterations, salt or keys of a credential are not valid
+        :raises UnsupportedSaslMechanismError: a mechanism is unknown
         """
         by_mechanism: dict[str, list[ScramCredential]] = {}  # a request may name each user once
         for credential in credentials:
@@ -276,7 +310,10 @@ class AsyncSecurityAdmin:
                 admin.alter_client_quotas([quota])
                 print(admin.describe_client_quotas())
 
-        :raises KafkaError: for the first entity that is not valid; the others may have been changed
+        :param quotas: a `ClientQuota` for each user, client id or address whose limits change
+        :param timeout_ms: how long the cluster may take for each 1,000 quotas, in milliseconds. The default is
+            `request_timeout_ms`.
+        :raises InvalidRequestError: an entity or one of its limits is not valid; the others may have been changed
         """
         for some in _batches(quotas):
             command = cmd.AlterClientQuotasCommand(

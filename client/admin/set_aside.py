@@ -67,9 +67,14 @@ class AsyncSetAsideAdmin:
         return sorted(entries, key=lambda entry: (entry.time_ms, entry.broker_id, entry.id))
 
     async def read_set_aside(self, entry: SetAsideInfo, segment: int = 0, position: int = 0) -> SetAsideChunk:
-        """Returns up to 1 MiB of the first segment file whose base offset is at least `segment`, from byte `position`.
+        """Returns up to 1 MiB of a segment file with records that were set aside.
 
-        :raises ResourceNotFoundError: it was dropped
+        :param entry: one of the results of `Admin.list_set_aside`
+        :param segment: read the first file whose base offset is at least this offset
+        :param position: where to begin in that file, in bytes
+        :return: the bytes, with the base offsets of this file and the next one
+        :raises ResourceNotFoundError: the records were dropped
+        :raises NodeNotReadyError: the broker that has them is not running
         """
         request = pb.ReadSetAsideRequest(reference=_reference(entry), segment=segment, position=position)
         response = await self._call("ReadSetAside", request, None, entry.broker_id)
@@ -79,7 +84,9 @@ class AsyncSetAsideAdmin:
     async def drop_set_aside(self, entry: SetAsideInfo) -> None:
         """Deletes set-aside records permanently.
 
+        :param entry: one of the results of `Admin.list_set_aside`
         :raises ResourceNotFoundError: they were dropped before
+        :raises NodeNotReadyError: the broker that has them is not running
         """
         await self._call("DropSetAside", pb.DropSetAsideRequest(reference=_reference(entry)), None, entry.broker_id)
 

@@ -23,12 +23,19 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     """The methods of AsyncAdmin for share groups."""
 
     async def list_share_groups(self, states: Collection[str] = (), *, complete: bool = False) -> list[GroupListing]:
-        """Returns all share groups, or those in some states ("Stable", "Empty"). See `list_consumer_groups`."""
+        """Returns the name and state of each share group, sorted by name.
+
+        :param states: list only groups in these states, such as "Stable" or "Empty". The default is all.
+        :param complete: pass True to wait until every group has a coordinator. Otherwise, groups are left out while
+            they have none.
+        :raises KafkaTimeoutError: the list could not be completed within `request_timeout_ms`
+        """
         return await self.list_consumer_groups(states, [_SHARE], complete=complete)
 
     async def describe_share_groups(self, group_ids: Iterable[str]) -> dict[str, GroupDescription]:
         """Returns share groups, and their members with topics and assignments.
 
+        :param group_ids: the names of the groups
         :raises GroupIdNotFoundError: a group does not exist, or is of another type
         """
         groups = await self.describe_consumer_groups(group_ids)
@@ -42,6 +49,7 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def delete_share_groups(self, group_ids: Iterable[str]) -> None:
         """Deletes share groups, with their settings and all that they know of their records.
 
+        :param group_ids: the names of the groups
         :raises GroupIdNotFoundError: a group does not exist, or is of another type; none was deleted
         :raises NonEmptyGroupError: for the first group with members; those before it are deleted
         """
@@ -50,9 +58,12 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def list_share_group_offsets(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, ShareOffsets]:
-        """Returns the progress of a share group in some partitions or all, as their leaders see it now. Partitions that
-        the group has never subscribed to are left out.
+        """Returns the progress of a share group in each partition, as its leader sees it now.
 
+        Partitions that the group has never subscribed to are left out.
+
+        :param group_id: the name of the group
+        :param partitions: the partitions to look up. The default is all.
         :raises GroupIdNotFoundError: the group does not exist, or is of another type
         """
 
@@ -65,9 +76,10 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def list_share_group_snapshots(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, ShareSnapshot]:
-        """Returns all that a share group has stored of some partitions or all. Pass it to `alter_share_group_offsets`
-        to restore it.
+        """Returns all that a share group has stored. Pass it to `alter_share_group_offsets` to restore it.
 
+        :param group_id: the name of the group
+        :param partitions: the partitions to look up. The default is all.
         :raises GroupIdNotFoundError: the group does not exist, or is of another type
         :raises KafkaTimeoutError: a partition has had no leader since the group subscribed
         """
@@ -83,9 +95,11 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         group_id: str,
         offsets: Mapping[TopicPartition, int | ShareSnapshot] | Mapping[tuple[str, int], int | ShareSnapshot],
     ) -> None:
-        """Sets the start offsets of a share group, which must have no members and need not exist yet. All records
-        from an offset on count as never delivered; a snapshot says more about them.
+        """Sets the start offsets of a share group, which must have no members and need not exist yet.
 
+        :param group_id: the name of the group
+        :param offsets: for each partition, the offset from which all records count as never delivered, or a
+            `ShareSnapshot`, which also has the states of the records after that offset
         :raises NonEmptyGroupError: it has members
         :raises GroupIdNotFoundError: it is of another type
         :raises UnknownTopicOrPartitionError: a partition does not exist; the others were changed
@@ -115,6 +129,8 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
     async def delete_share_group_offsets(self, group_id: str, topics: Collection[str]) -> None:
         """Makes a share group without members forget these topics. It then begins where a new group would.
 
+        :param group_id: the name of the group
+        :param topics: the names of the topics
         :raises NonEmptyGroupError: it has members
         :raises GroupIdNotFoundError: the group does not exist, or is of another type
         :raises UnknownTopicOrPartitionError: for the first topic that does not exist or that the group has not read

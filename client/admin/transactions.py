@@ -54,8 +54,7 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         duration_filter_ms: int = 0,
         transactional_id_pattern: str = "",
     ) -> list[TransactionListing]:
-        """Returns all transactional ids that pass the filters. With `duration_filter_ms`, only those whose transaction
-        has been open for longer. The pattern is a regular expression of RE2 for the whole id.
+        """Returns the transactional ids that pass all filters, sorted, each with its producer id and state.
 
         Example:
 
@@ -65,6 +64,14 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
                 producer.init_transactions()
                 for transaction in admin.list_transactions():
                     print(transaction.transactional_id, transaction.state)
+
+        :param state_filters: list only ids in these states, such as "Ongoing" or "CompleteCommit". The default is all.
+        :param producer_id_filters: list only those with these producer ids. The default is all.
+        :param duration_filter_ms: list only those whose transaction has been open for more than this many milliseconds.
+            With 0, there is no such filter.
+        :param transactional_id_pattern: a regular expression of RE2 that must match the whole id. "" matches all.
+        :raises InvalidRegularExpressionError: the pattern is not valid
+        :raises KafkaTimeoutError: a broker could not answer within `request_timeout_ms`
         """
         request = pb.ListTransactionsRequest(
             states=list(state_filters),
@@ -86,6 +93,7 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
     async def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
         """Returns the state, the producer and the partitions of each transactional id.
 
+        :param transactional_ids: the `transactional_id` of each producer to look up
         :raises TransactionalIdNotFoundError: an id does not exist
         """
         limit = asyncio.Semaphore(_AT_ONCE_MAX)
@@ -100,8 +108,13 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         return dict(zip(names, await asyncio.gather(*map(describe, names)), strict=True))
 
     async def fence_producers(self, transactional_ids: Iterable[str]) -> None:
-        """Aborts the open transactions of these transactional ids, and stops the producers that use them: they get a
-        ProducerFencedError.
+        """Aborts the open transactions of these transactional ids, and stops the producers that use them.
+
+        Those producers get a `ProducerFencedError`. After an error for one id, the ids before it are fenced.
+
+        :param transactional_ids: the `transactional_id` of each producer to stop
+        :raises TransactionalIdAuthorizationFailedError: the user may not use one of the ids
+        :raises KafkaTimeoutError: a coordinator did not finish within `request_timeout_ms`
         """
         for name in transactional_ids:
             request = pb.InitProducerIdRequest(
@@ -118,7 +131,12 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
             await self._with_coordinator(name, "fencing", fence, is_transactional=True)
 
     async def describe_producers(self, partitions: Iterable[Partition]) -> dict[TopicPartition, list[ProducerState]]:
-        """Returns the idempotent and transactional producers that the leaders of these partitions know."""
+        """Returns the idempotent and transactional producers that the leaders of these partitions know.
+
+        :param partitions: `TopicPartition` objects, or (topic, number) tuples
+        :raises UnknownTopicOrPartitionError: a topic still does not exist after `request_timeout_ms`
+        :raises LeaderNotAvailableError: a partition still has no leader after that time, or its topic lacks it
+        """
         wanted = [TopicPartition(*partition) for partition in partitions]
 
         async def ask(leader_id: int, topic_partition: TopicPartition) -> list[ProducerState]:
@@ -207,6 +225,11 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
 
         It also ends a transaction that was copied from another cluster, both before and after the topic is promoted.
         The marker takes an offset, so nothing more can be copied to that partition.
+
+        :param spec: the partition and the producer, usually the `abort_spec` of an `OpenTransaction`
+        :raises InvalidProducerEpochError: the partition has seen a newer epoch of this producer
+        :raises TransactionCoordinatorFencedError: the partition has seen a newer epoch of its coordinator
+        :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
         """
 
         async def abort(leader_id: int, topic_partition: TopicPartition) -> None:

@@ -197,15 +197,26 @@ class ConsumerBase:
 
         That is the last stable offset, or with `isolation_level="read_uncommitted"` the high watermark. The lag is the
         difference to `position`.
+
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :raises IllegalStateError: the partition is not assigned to this consumer
         """
         return self._of_core().of(partition).end_offset
 
     def last_stable_offset(self, partition: Partition) -> int | None:
-        """Returns the offset below which all transactions had ended at the last fetch, or None before the first one."""
+        """Returns the offset below which all transactions had ended at the last fetch, or None before the first one.
+
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :raises IllegalStateError: the partition is not assigned to this consumer
+        """
         return self._of_core().of(partition).last_stable_offset
 
     def last_poll_timestamp(self, partition: Partition) -> int | None:
-        """Returns the time of the last fetch in milliseconds since 1970, or None before the first one."""
+        """Returns the time of the last fetch in milliseconds since 1970, or None before the first one.
+
+        :param partition: a `TopicPartition`, or a (topic, number) tuple
+        :raises IllegalStateError: the partition is not assigned to this consumer
+        """
         return self._of_core().of(partition).fetched_at_ms
 
     def _group(self, what: str) -> ConsumerGroup:

@@ -66,8 +66,10 @@ class BaseDeliveryFuture:
         return self._result() if self.succeeded() else None
 
     def get(self, timeout: float | None = None) -> RecordMetadata:
-        """Waits for up to `timeout` seconds until the record is written.
+        """Waits until the record is written.
 
+        :param timeout: the longest time to wait, in seconds. By default there is no limit.
+        :return: the partition, offset and timestamp that the record has got
         :raises KafkaTimeoutError: the record is still being sent after `timeout` seconds
         :raises IllegalStateError: the call would wait forever: in a callback of the producer, in a signal handler that
             interrupted it, or in a forked child process
@@ -78,7 +80,12 @@ class BaseDeliveryFuture:
         return self._result()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Waits until the result is known. Returns False after a timeout."""
+        """Waits until the record is written or has failed. It does not raise the record's error.
+
+        :param timeout: the longest time to wait, in seconds. By default there is no limit.
+        :return: True if the result is known, or False after a timeout
+        :raises IllegalStateError: the call would wait forever, as for `get`
+        """
         if not self.is_done:
             try:
                 self._wait(timeout)
@@ -92,19 +99,38 @@ class BaseDeliveryFuture:
             await self._waiter()
 
     def add_callback(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
-        """Calls `callback(*args, metadata, **kwargs)` after success. It runs in the producer's thread and must be
-        quick.
+        """Calls `callback(*args, metadata, **kwargs)` when the record is written, and returns this future.
+
+        The callback runs on the producer's event loop, so it must be quick. If the record is written already, it runs
+        at once in the calling thread.
+
+        :param callback: a function that takes the `RecordMetadata`. If it raises an exception, that is logged.
+        :param args: passed to the callback before the metadata
+        :param kwargs: passed to the callback as keyword arguments
         """
         self._listen(partial(self._on_success, callback, args, kwargs))
         return self
 
     def add_errback(self, errback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
-        """Calls `errback(*args, exception, **kwargs)` after a failure, in the producer's thread."""
+        """Calls `errback(*args, error, **kwargs)` if the record fails, and returns this future.
+
+        The errback runs on the producer's event loop, so it must be quick. If the record has failed already, it runs at
+        once in the calling thread.
+
+        :param errback: a function that takes the `KafkaError`. If it raises an exception, that is logged.
+        :param args: passed to the errback before the error
+        :param kwargs: passed to the errback as keyword arguments
+        """
         self._listen(partial(self._on_failure, errback, args, kwargs))
         return self
 
     def add_both(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
-        """Calls `callback` with the metadata after success, or with the exception after a failure."""
+        """Passes a function to both `add_callback` and `add_errback`, and returns this future.
+
+        :param callback: a function that takes the `RecordMetadata` after success, or the `KafkaError` after a failure
+        :param args: passed to the callback before that result
+        :param kwargs: passed to the callback as keyword arguments
+        """
         return self.add_callback(callback, *args, **kwargs).add_errback(callback, *args, **kwargs)
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
@@ -261,7 +287,10 @@ class AsyncDeliveryFuture(BaseDeliveryFuture):
         return self._seen_error()
 
     def cancel(self, msg: object = None) -> bool:
-        """Returns False and changes nothing, because a record cannot be taken back."""
+        """Returns False and changes nothing, because a record cannot be taken back.
+
+        :param msg: ignored; asyncio passes it to every future that it cancels
+        """
         return False
 
     def cancelled(self) -> bool:
@@ -269,7 +298,11 @@ class AsyncDeliveryFuture(BaseDeliveryFuture):
         return False
 
     def add_done_callback(self, callback: Callable[[Self], object], *, context: Context | None = None) -> None:
-        """Calls `callback(future)` on the producer's event loop when the result is known."""
+        """Calls `callback(future)` on the producer's event loop when the result is known.
+
+        :param callback: a function that takes this future
+        :param context: the `contextvars.Context` in which it runs. The default is a copy of the current one.
+        """
         entry = (callback, copy_context() if context is None else context)
         if self._done_callbacks is None:
             self._done_callbacks = [entry]
@@ -278,7 +311,10 @@ class AsyncDeliveryFuture(BaseDeliveryFuture):
             self._done_callbacks.append(entry)
 
     def remove_done_callback(self, callback: Callable[[Self], object]) -> int:
-        """Removes a callback, and returns how often it had been added."""
+        """Removes a callback, and returns how often it had been added.
+
+        :param callback: a function that was passed to `add_done_callback`
+        """
         entries = self._done_callbacks
         if entries is None:
             return 0

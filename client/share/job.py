@@ -122,6 +122,9 @@ class Job(Generic[V_co, K_co]):
         """Gives back a job that was not begun.
 
         It can be delivered again at once, and this delivery does not count as an attempt.
+
+        :return: a receipt, with which you can wait until the outcome is stored
+        :raises IllegalStateError: the job has another outcome already
         """
         return self._settle(pb.RETURN, "")
 
@@ -205,9 +208,11 @@ class Receipt:
         self._delivery = delivery
 
     def get(self, timeout: float | None = None) -> None:
-        """Waits until the outcome is stored, for up to `timeout` seconds. A stored accept is final.
+        """Waits until the outcome is stored. A stored accept is final.
 
+        :param timeout: the longest time to wait, in seconds. By default there is no limit.
         :raises InvalidRecordStateError: the lock had ended, so the job goes to another worker
+        :raises KafkaTimeoutError: the outcome was not stored within `timeout`; it may still be stored later
         :raises KafkaError: the outcome may or may not be stored, for example because the connection was lost
         """
         self._runtime.thread.check()

@@ -57,17 +57,30 @@ class Assignor:
     supports_cooperative: ClassVar[bool] = False
 
     def user_data(self, topics: Sequence[str]) -> bytes | None:
-        """Returns additional data that this member sends to the assignor of the group leader."""
+        """Returns additional data that this member sends to the assignor of the group leader.
+
+        :param topics: the names of the topics that this member subscribes to, sorted
+        :return: the bytes that `assign` finds in the member's `subscription.user_data`, or None
+        """
         return None
 
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
-        """Returns the partitions for each member id. There must be an entry for every member."""
+        """Divides the partitions among the members. It is called only in the member that leads the group.
+
+        :param partition_counts: the number of partitions of each topic, by its name. Unknown topics are missing.
+        :param members: all members of the group, each with its subscription
+        :return: the partitions for each member id. There must be an entry for every member.
+        """
         raise NotImplementedError
 
     def on_assignment(self, partitions: Sequence[TopicPartition], generation_id: int) -> None:
-        """Receives the partitions that this member got in a rebalance."""
+        """Receives the result of a rebalance, so that `user_data` can report it in the next one.
+
+        :param partitions: all partitions that this member has now
+        :param generation_id: the generation of the group, which grows with each rebalance
+        """
 
 
 class RangePartitionAssignor(Assignor):

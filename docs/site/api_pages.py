@@ -83,7 +83,7 @@ SECTIONS: Final = {
             "sdk/registry",
             "Registry",
             "A schema registry for typed events.",
-            "klamm.schemas.Registry -reader -writer",
+            "klamm.schemas.Registry -reader -text_writer -writer",
         ),
     ],
     "admin": [

@@ -75,7 +75,7 @@ class Registry:
         :param ssl_certfile: a certificate to log in with
         :param ssl_keyfile: its key, if that is not in the same file
         :param ssl_password: the password of that key
-        :param request_timeout_ms: how long to wait for each instance
+        :param request_timeout_ms: how long to wait for each instance, in milliseconds
         :raises KafkaConfigurationError: an argument is not valid, or the login would cross the network unencrypted
         """
         if (user is None) != (password is None) or (user is not None and token is not None):

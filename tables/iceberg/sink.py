@@ -77,7 +77,7 @@ def sink(
 ) -> Progress:
     """Copies a topic into an Iceberg table, each record exactly once, and returns what it has done.
 
-    The table has the columns of `scan`, which also describes `schema`, `raw`, `prefix`, `timezone` and how to connect.
+    The table has the same columns that `scan` returns.
 
     Example:
 
@@ -86,19 +86,28 @@ def sink(
         progress = sink("orders", "./warehouse", until_end=True)
         print(progress)
 
+    :param topic: the name of the topic
     :param catalog: a local folder, or a catalog of pyiceberg
     :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
     :param upsert: keep only the last record of each key, and no deleted key. None: if the topic is compacted.
-    :param every_s: the time between commits. It also commits when it holds about 32 MB of rows.
+    :param every_s: the time between commits, in seconds. It also commits when it holds about 32 MB of rows.
     :param until_end: read all partitions without joining the group, and return when the table has all that exists now
     :param upkeep: merge small files, expire old snapshots, and delete unused files
     :param skip_missing: go on with a warning if records were deleted before they were read
     :param columns: only these fields of the values. The table always has `_offset` and the like.
+    :param schema: for values without a schema id: an Arrow schema (of JSON), an Avro schema, or a Protobuf class
+    :param raw: keep keys and values as bytes. It excludes `schema` and `columns`.
     :param unwrap: in an upsert, the events of Debezium give the database's rows; False keeps their envelopes
+    :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`. It must be a
+        word without dots, hyphens or spaces.
+    :param timezone: such as "UTC", for JSON times that should have a zone and lack it; otherwise their records are bad
     :param metrics: serve metrics at HOST:PORT, or at this port of the loopback interface
     :param stop: when it is set, the sink commits what it has read, and returns
+    :param arguments: keyword arguments, such as `bootstrap_servers` and `registry_url`. `ConnectionArguments` describes
+        each one.
     :raises SinkError: records or the registry are missing, a database's primary key has changed, or the table is from
         another topic or cannot be written
+    :raises KafkaConfigurationError: names the argument that is not valid
     :raises KafkaError: the topic cannot be read
     """
     if not every_s > 0:
