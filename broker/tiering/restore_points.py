@@ -1,18 +1,19 @@
 """Makes restore points: consistent states of the whole cluster in its bucket, which `klamm restore` brings back.
 
-The active broker with the lowest id makes them. For each, it
+The active broker with the lowest id makes them. For each restore point, it
 
-    1. takes its metadata, and has all leaders take one cut of their partitions (`cuts.py`)
-    2. claims its number from the controllers, which succeeds only if nobody has claimed one since step 1
-    3. checks that no partition has got another leader, so that every end came from the real one
-    4. has the leaders put their tails, and then puts the restore point
+    1. takes its current metadata, and has all leaders note the offsets of their partitions in one *cut* (`cuts.py`)
+    2. claims the restore point's number from the controllers, which fails if anybody has claimed one since step 1
+    3. checks that no partition has a new leader, which proves that every end offset came from the real leader
+    4. has the leaders upload *tails* with the records that the bucket lacks, and then uploads the restore point
 
-A restore point continues the tails of the one before, if this broker has made both and nobody has claimed a number
-between them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a
-restore point needs nothing older that its predecessors have given up, and a broker that was paused or deposed may still
-delete by its last confirmed one (`sweep.py`).
+A restore point reuses the tails of the previous one if this broker has made both, and nobody has claimed a number
+between them. Otherwise, and once an hour, it is *full*: its own tails have everything that the partitions' objects
+lack. So a restore point never needs an old object that the previous one no longer needed. That is why a broker can
+safely delete what its last confirmed restore point does not need, even if it was paused or is no longer the one that
+makes them (`sweep.py`).
 
-If a partition fails an attempt, the next attempt goes on without it (`holding_back.py`).
+If an attempt fails because of a partition, the next attempt continues without it (`holding_back.py`).
 """
 
 from __future__ import annotations
@@ -75,9 +76,12 @@ from .inventory import Inventory
 logger = logging.getLogger(__name__)
 
 HOLD_MS: Final = 200
-"""How long commits wait for a cut at most. After each cut that has failed it doubles, up to `_HOLD_MS_MAX`."""
+"""The longest time that transactions wait for a cut before they may commit again.
+
+It doubles after each failed cut, up to `_HOLD_MS_MAX`.
+"""
 BEHIND_MS: Final = 30_000
-"""A restore point that is this late is a fault."""
+"""A restore point that is this late is reported as a problem."""
 FULL_EVERY_MS: Final = 3_600_000
 _HOLD_MS_MAX: Final = 1_000
 _FULL_AGAIN_INTERVALS: Final = 6
@@ -85,21 +89,21 @@ _RETRY_MS: Final = 250
 _RETRY_MS_MAX: Final = 4_000
 _PUT_MS_MAX: Final = 300_000
 _NEVER_HELD_BACK: Final = (TRANSACTIONS_TOPIC, "_schemas")
-"""Any topic may depend on these: on the outcome of a transaction, or on the schema of its records."""
+"""These are never held back, because any topic may need the outcome of a transaction or the schema of a record."""
 
 
 class LastRestorePoint(NamedTuple):
-    """A restore point that this broker has put and read back."""
+    """A restore point that this broker has uploaded and read back."""
 
     name: RestorePointName
     image: MetadataImage
-    state: Round  # without its metadata
-    full_ms: int  # the time of the full restore point that it continues, or its own
+    state: Round  # its content, without the metadata records
+    full_ms: int  # its wall time if it is full, otherwise that of the last full one
     offsets_sum: int
 
 
 class _Ties(NamedTuple):
-    """What a restore point must know to hold partitions back."""
+    """The dependencies between partitions, which decide what else is held back with a partition that fails."""
 
     earlier: EarlierRestorePoint
     sets: list[TiedPartitions]
@@ -107,7 +111,10 @@ class _Ties(NamedTuple):
 
 
 class RestorePoints:
-    """Makes restore points while this broker is in charge. Call `run` in the background, and `report` regularly."""
+    """Makes restore points while this broker is the active broker with the lowest id.
+
+    Call `run` in the background, and `report` periodically.
+    """
 
     def __init__(
         self,
@@ -133,19 +140,26 @@ class RestorePoints:
         self._broker_epoch = broker_epoch
         self._submit = submit
         self._lock = asyncio.Lock()
-        self._claimed = -1  # the last number, if nobody else has claimed one since `last`
-        self._abandoned: set[int] = set()  # numbers that it has claimed, and whose restore points it will never put
-        self._full_from_ms = 0  # monotonic; until then, restore points continue the last one if they can
+        # The number that this broker claimed last. If the metadata have a different one, another broker has claimed a
+        # number since, and `last` cannot be continued.
+        self._claimed = -1
+        self._abandoned: set[int] = set()  # the numbers that this broker has claimed for attempts that then failed
+        # No full restore point is due before this monotonic time. It is set after full ones have failed.
+        self._full_from_ms = 0
         self._hold_ms = HOLD_MS
-        self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the restore points
+        # When the bucket last had everything, or else when this broker took over the restore points.
+        self._current_since_ms = self._clock.monotonic_ms()
         self._error = ""
         self._damage = ""  # why the last restore point is incomplete
         self._confirmed: RestorePointName | None = None
         self._has_made_restore_point = False
         self.last: LastRestorePoint | None = None
         self.current_ms: int | None = None
-        """Wall time at which the bucket was last found to have everything: that of a restore point, or later while the
-        cluster is idle. None unless this broker makes the restore points, and while the last one is incomplete."""
+        """The wall time at which the bucket was last found to have everything.
+
+        That is the time of a restore point, or a later time while the cluster is idle. It is None if another broker
+        makes the restore points, and while the last one is incomplete.
+        """
 
     @property
     def is_in_charge(self) -> bool:
@@ -153,7 +167,10 @@ class RestorePoints:
 
     @property
     def _owes_first_restore_point(self) -> bool:
-        """True even before this broker is active, so that the status cannot be healthy for a moment in between."""
+        """True if this broker makes the restore points, or soon will, and has not made one yet.
+
+        It is already true before the broker is active. Otherwise the status would be healthy for a moment in between.
+        """
         maker = _maker(self._metadata.image)
         is_next = maker is None or maker >= self._partitions.broker_id
         return is_next and not self._has_made_restore_point and not self._bucket.is_replaced
@@ -203,9 +220,10 @@ class RestorePoints:
         return ForwardedResponse()
 
     async def confirmed_last(self) -> LastRestorePoint | None:
-        """Returns the last restore point, if it was in the bucket before another broker claimed a number.
+        """Returns the last restore point, or None if another broker may have claimed a number before it was uploaded.
 
-        Otherwise that broker may have missed it, and taken held-back partitions from an older restore point.
+        That broker may have missed this restore point, and taken held-back partitions from an older one. The sweep must
+        then not delete the older one.
 
         :raises KafkaError: the controllers have not confirmed it.
         """
@@ -250,7 +268,7 @@ class RestorePoints:
         self._note_damage(reason)
 
     def _note_damage(self, damage: str) -> None:
-        """Stops claiming a restorable state, until a restore point is made against which no leader knows anything."""
+        """Marks the backup as incomplete, until a restore point is made for which no leader reports damage."""
         if damage:
             self._damage = damage
             self.current_ms = None
@@ -290,7 +308,8 @@ class RestorePoints:
         async with self._lock:
             began_ms = self._clock.monotonic_ms()
             try:
-                await self._bucket.require_own()  # the metadata then name this cluster's marker
+                # This also ensures that the metadata in the restore point name this cluster's marker in the bucket.
+                await self._bucket.require_own()
                 time_ms, self._damage = await self._make(self._metadata.image)
             except KafkaError as error:
                 if not self._error:
@@ -316,7 +335,8 @@ class RestorePoints:
         is_full = last is None or self._is_full_due(last, now_ms)
         hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
         request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
-        # Most obstacles are gone after a moment, and a second attempt is cheaper than holding a partition back.
+        # An obstacle is a partition that cannot be backed up now. Most are gone after a moment, and a second attempt is
+        # cheaper than holding the partition back.
         request.may_hold_back = bool(self._error or self._held_back)
         obstacles = list(_leaderless(image))
         _check_obstacles(obstacles, request)
@@ -325,7 +345,7 @@ class RestorePoints:
         self._note_damage(damage)
         obstacles += [tied for response in prepared for tied in response.obstacles]
         _check_obstacles(obstacles, request)
-        # An idle cluster ends with a full restore point, because only those are kept.
+        # An idle cluster makes no new restore points, but its last one must be full, because only those are kept.
         is_unchanged = last is not None and last.offsets_sum == _offsets_sum(prepared) and _is_same(last.image, image)
         if (
             last is not None
@@ -342,13 +362,14 @@ class RestorePoints:
 
         before = None if last is None or is_full else last.state
         state = Round(number=image.end_offset, time_ms=now_ms, topic_defaults=self._partitions.topic_defaults)
-        with suppress(BucketError):  # the backup matters more
+        with suppress(BucketError):  # a failed clean-up must not prevent the backup
             await self._delete_abandoned_tails()
         try:
             image, responses = await self._fill(state, image, before, request, obstacles)
         except KafkaError:
             self._abandoned.add(image.end_offset)
-            if is_full and self._error:  # a restore point that continues the last one needs less
+            # After repeated failures, put off the full restore point. One that continues the last needs to upload less.
+            if is_full and self._error:
                 pause_ms = _FULL_AGAIN_INTERVALS * self._config.backup_interval_ms
                 self._full_from_ms = self._clock.monotonic_ms() + pause_ms
             raise
@@ -395,7 +416,8 @@ class RestorePoints:
     async def _delete_abandoned_tails(self) -> None:
         """Deletes the tails of restore points that have failed.
 
-        While one broker keeps failing, the others put their tails again and again, and no sweep runs.
+        They would otherwise pile up: while one broker keeps failing, the others upload new tails in every attempt, and
+        no sweep runs.
         """
         if self._abandoned:
             keys = [listed.key async for listed in self._bucket.list(self._bucket.prefix + RESTORE_POINTS)]
@@ -440,10 +462,10 @@ class RestorePoints:
         return image, responses
 
     async def _list_ties(self, image: MetadataImage, cut: RoundRequest, obstacles: list[TiedPartitions]) -> _Ties:
-        """Finds out what depends on what since the previous restore point.
+        """Finds the dependencies between partitions that have arisen since the previous restore point.
 
-        :raises RestorePointError: that is not known, so no restore point without the obstructed partitions is sure to
-            be consistent.
+        :raises RestorePointError: they cannot be determined, so a restore point that holds back the partitions in
+            `obstacles` might be inconsistent.
         """
         obstructed = names_in(obstacles)
 
@@ -478,7 +500,7 @@ class RestorePoints:
     async def _ask_leaders(
         self, image: MetadataImage, before: Round, request: RoundRequest, is_wanted: Callable[[str, str], bool]
     ) -> list[RoundResponse]:
-        """Sends each leader the request, with a task for each of its partitions whose topic and name are wanted."""
+        """Sends the request to each leader, with a task for each of its partitions that `is_wanted` selects."""
         entries = entries_of(before)
         requests = {broker_id: deepcopy(request) for broker_id in _leaders(image)}
         time_slice = TimeSlice()
@@ -526,7 +548,8 @@ class RestorePoints:
     async def _ask_each(self, requests: Mapping[BrokerId, RoundRequest], timeout_ms: int) -> list[RoundResponse]:
         """Sends each broker its request, and returns all responses.
 
-        A broker that is paused is not waited for once it is fenced: other brokers lead its partitions then.
+        It stops waiting and raises an error as soon as one of the brokers is fenced. That broker may be paused for a
+        long time, and others lead its partitions by then.
         """
         tasks = [
             asyncio.create_task(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()
@@ -580,9 +603,9 @@ def _epochs(image: MetadataImage) -> set[tuple[str, object, int]]:
 
 
 def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest) -> None:
-    """Checks that this attempt can go on without these partitions.
+    """Checks that this attempt may hold back the partitions in `obstacles` and continue without them.
 
-    :raises RestorePointError: it cannot.
+    :raises RestorePointError: it may not.
     """
     for tied in obstacles:
         if not request.may_hold_back:
@@ -593,7 +616,7 @@ def _check_obstacles(obstacles: Iterable[TiedPartitions], request: RoundRequest)
 
 
 def _is_same(image: MetadataImage, other: MetadataImage) -> bool:
-    """Returns True if only restore points were claimed between them."""
+    """Returns True if nothing has changed between the two images, except for claims of restore points."""
     return replace(image, end_offset=other.end_offset, restore_point_number=other.restore_point_number) == other
 
 

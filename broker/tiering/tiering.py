@@ -1,4 +1,7 @@
-"""Runs a broker's work on its bucket, and reports what is wrong with it. No write and no election waits for that."""
+"""Runs a broker's background work on its bucket, and reports the bucket's problems.
+
+Writes and elections never wait for this work.
+"""
 
 from __future__ import annotations
 
@@ -50,12 +53,12 @@ from .uploader import Uploader
 logger = logging.getLogger(__name__)
 
 BEHIND_MS_MAX: Final = 30_000
-"""Uploads that fail for this long are a fault. So are slow ones, after `SLOW_MS_MAX`."""
+"""Uploads that fail for this long are reported as a problem. Uploads that are only slow get `SLOW_MS_MAX`."""
 SLOW_MS_MAX: Final = 300_000
 _BACKLOG_SHARE_MAX: Final = 0.1
-"""The share of a disk's free space that may wait for its upload.
+"""The largest size of the records that wait for their upload, as a share of the disk's free space.
 
-Fast producers can fill a small disk before those times are over.
+More is reported as a problem, because fast producers can fill a small disk before the limits of time are reached.
 """
 _REVIEW_MS_MAX: Final = 30_000
 _LAST_RESTORE_POINT_MS: Final = 3_000
@@ -90,7 +93,7 @@ class Tiering:
         self.backup_retention_ms = config.backup_retention_ms
         self.downloads: Final = Downloads(bucket, clock, quotas)
         self.uploaders: Final[dict[Partition, Uploader]] = {}
-        # An upload holds its object twice: as it was sent, and as it was read back.
+        # These limit the memory of uploads. Each holds its object twice: as it was sent, and as it was read back.
         self.small_uploads = asyncio.Semaphore(8)
         self.large_uploads = asyncio.Semaphore(2)
         self._config = config
@@ -106,13 +109,14 @@ class Tiering:
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
         self._sweeper = Sweeper(bucket, config.backup_retention_ms, clock)
         self._inventory = Inventory(bucket, self._partitions, self.uploaders, config.backup_interval_ms)
-        self._was_damaged = False  # when this broker last asked for a restore point
+        self._was_damaged = False  # whether there was damage at the last `_announce_damage`
         self.restore_points: Final = RestorePoints(
             bucket,
             config,
             cuts=Cuts(bucket, self._partitions, metadata, transactions, self.uploaders),
             inventory=self._inventory,
-            # Commits wait for the steps of a restore point, so these must not queue behind records.
+            # Transactions cannot commit while a cut is taken. So its requests get their own connections, where they do
+            # not queue behind forwarded records.
             links=Links(self._partitions.broker_id, lambda: metadata.image, forwarding, network),
             partitions=self._partitions,
             metadata=metadata,
@@ -144,7 +148,11 @@ class Tiering:
         return [history for history in histories if history is not None]
 
     async def start(self) -> None:
-        """Starts the work. It waits briefly for the bucket's answer, so that a replaced cluster takes no write."""
+        """Starts the background work.
+
+        It waits briefly for the first check of the bucket, so that a cluster which a restored one has replaced accepts
+        no writes.
+        """
         self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
         self._start("restore-points", self.restore_points.run)
@@ -160,7 +168,7 @@ class Tiering:
         await self.restore_points.close()
 
     def _start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs `work` in the background, unless that with this key is still running."""
+        """Runs `work` in the background, unless a task with this key is still running."""
 
         def ended(task: asyncio.Task[None]) -> None:
             del self._tasks[key]
@@ -209,13 +217,13 @@ class Tiering:
             self._start("damage", self._announce_damage)
 
     async def _announce_damage(self) -> None:
-        """Asks for a restore point now, from which its maker learns that damage was found or repaired."""
+        """Asks for a restore point now, so that the broker which makes it learns that damage was found or repaired."""
         self._was_damaged = bool(self._inventory.damage)
-        with suppress(KafkaError):  # the next regular restore point tells it too
+        with suppress(KafkaError):  # the next regular restore point reports it too
             await self.restore_points.back_up(self._config.backup_interval_ms)
 
     def start_afresh(self) -> None:
-        """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
+        """Forgets what was read from the bucket, and retries what has failed. Test clusters use this for faults."""
         self.downloads.forget_unused(at_once=True)
         for history in self._histories():
             history.damaged.clear()
@@ -237,8 +245,9 @@ class Tiering:
         if leader.wants_producers:
             self._start(leader, uploader.prepare_producers)
 
-        # Records that no replica has intact are read from the bucket, so the log starts after them.
-        # It must not drop records that the bucket has lost, though.
+        # If no replica has an intact copy of some records, they are read from the bucket, so the log start moves past
+        # them.
+        # But it must not move past records that the bucket has lost.
         log = partition.log
         bucket = partition.bucket
         start = min([bucket.covers_damage_below, *(block.base_offset for block in bucket.blocks_only_on_disk)])
@@ -255,7 +264,7 @@ class Tiering:
     async def commit(
         self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
     ) -> ErrorCode:
-        """Asks the controllers to replace `old` by `new`, and waits until this broker's metadata show their answer."""
+        """Asks the controllers to replace `old` by `new`, and waits until this broker's metadata show the outcome."""
         command = CommitRemoteLogCommand(
             broker_id=self._partitions.broker_id,
             broker_epoch=self._broker_epoch(),
@@ -271,13 +280,14 @@ class Tiering:
         return ErrorCode.of(response.error_code)
 
     async def _commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
-        """Commits a new start offset, for DeleteRecords. It needs nothing from the bucket."""
-        for _ in range(_COMMIT_ATTEMPTS):  # an upload may come first
+        """Commits a new start offset, for DeleteRecords. It works even if the bucket is unreachable."""
+        for _ in range(_COMMIT_ATTEMPTS):  # an upload may replace `old` first, and then this must be repeated
             if partition.leader is None:
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
             old = partition.bucket.record
             if old.recovery_offset != self.recovery.offset:
-                return ErrorCode.KAFKA_STORAGE_ERROR  # its uploader must first look for objects that were forgotten
+                # After `klamm recover`, the uploader must first look for objects that the recovered metadata lack.
+                return ErrorCode.KAFKA_STORAGE_ERROR
             error_code = await self.commit(partition, partition.leader, old, starting_at(old, offset))
             if error_code is not ErrorCode.INVALID_UPDATE_VERSION:
                 break
@@ -290,7 +300,8 @@ class Tiering:
     async def back_up_before_stop(self) -> None:
         """Asks for a last restore point before the broker stops.
 
-        A planned stop of the whole cluster then loses nothing, but it does not wait long for the bucket.
+        After a planned stop of the whole cluster, the bucket then has everything. The wait is short, so that a slow
+        bucket does not delay the stop.
         """
         with suppress(KafkaError):
             await self.restore_points.back_up(int(_LAST_RESTORE_POINT_MS * self._partitions.timeout_factor))
@@ -316,7 +327,8 @@ class Tiering:
         record = partition.bucket.record
         problems = self._partitions.problems
         end_offset: int = partition.log.log_start_offset
-        if history.damaged or history.list_error is not None:  # another leader may have repaired or deleted that
+        # Refresh the object list, because another leader may have repaired or deleted the damaged objects.
+        if history.damaged or history.list_error is not None:
             with suppress(Downloading, BucketError):
                 history.object_list()
         if history.known_list is None and isinstance(history.list_error, UnreadableObjectError):
@@ -357,7 +369,8 @@ class Tiering:
     def _is_filling_a_disk(self) -> bool:
         """Returns True if records that wait for their upload are filling a disk.
 
-        Followers count too, because their disks may be smaller. An active segment is not due yet.
+        Partitions that this broker only follows count too, because its disks may be smaller than the leader's. The
+        active segment does not count, because its upload is not due yet.
         """
         waiting: Counter[DiskGauge] = Counter()
         for partition in self._partitions.by_key.values():

@@ -1,17 +1,18 @@
-"""Keeps the bucket's copy of one partition up to date, for one leadership.
+"""Keeps the bucket's copy of one partition up to date, for as long as this broker leads it in one leader epoch.
 
-All that it knows about the bucket comes from the metadata. Each step reads the current record, uploads what is needed,
-and asks the controllers to replace exactly that record. If the answer is lost, the next step sees what has happened.
+The uploader knows the bucket only through the partition's `RemoteLogRecord` in the metadata, which lists its objects.
+Each step reads that record, uploads what is needed, and asks the controllers to replace exactly that record. If their
+response is lost, the next step sees the outcome in the metadata.
 
-    what it finds                                           what it commits
-    `klamm recover` has brought back older metadata         the objects that those do not know
-    the disk lacks records of the bucket (not tiered)       the objects that still fit, and new ones
-    a damaged object, whose records the disk has            the objects before it, and new ones
-    a compacted log of half the size of its objects         new objects for all of it
-    old objects with records that compaction has removed    the same, once in remote.log.backup.retention.ms
-    remote.storage.enable was set                           the tiered flag, with the disk's start
-    retention or DeleteRecords has deleted records          a later start
-    records that are due (`rules.py`)                       one more object
+    what it finds                                                what it commits
+    `klamm recover` has brought back older metadata              the objects that these metadata do not list
+    the log of a topic that is not tiered has lost records       the objects that still match the log, and new ones
+    an object is damaged, and the disk has its records           the objects before it, and new ones
+    a compacted log is less than half the size of its objects    new objects for the whole log
+    old objects hold records that compaction has removed         the same, once per remote.log.backup.retention.ms
+    remote.storage.enable was set                                the tiered flag, with the log's start offset
+    retention or DeleteRecords has deleted records               a later start offset
+    records are due for an upload (`rules.py`)                   one more object
 """
 
 from __future__ import annotations
@@ -64,11 +65,14 @@ class UploadHost(Protocol):
     async def commit(
         self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
     ) -> ErrorCode:
-        """Returns once this broker's metadata show the outcome, or it is unknown."""
+        """Asks the controllers to replace `old` by `new`.
+
+        Returns once this broker's metadata show the outcome, or with an error if the outcome is unknown.
+        """
 
 
 class _CopyBasis(NamedTuple):
-    """What a copy began from. It can be resumed as long as none of this has changed."""
+    """The state in which a copy began. The copy can be resumed as long as none of this has changed."""
 
     generation: int
     start_offset: int
@@ -78,7 +82,7 @@ class _CopyBasis(NamedTuple):
 
 
 class Uploader:
-    """Uploads one partition. Call `run` whenever `has_work` is true and it does not run."""
+    """Uploads one partition. Call `run` whenever `has_work` is true and no earlier call is still running."""
 
     def __init__(self, host: UploadHost, partition: Partition, leader: LeaderReplica, history: History) -> None:
         self._host = host
@@ -86,13 +90,15 @@ class Uploader:
         self._log = partition.log
         self.partition: Final = partition
         self.leader: Final = leader
-        self.is_review_due = True  # retention and the other rare reasons; they need the list of objects
-        self.is_flush_wanted = False  # upload all that is stable, however little it is
+        # Set periodically. The next run then also checks retention and other rare cases that need the object list.
+        self.is_review_due = True
+        self.is_flush_wanted = False  # upload all stable records, however few there are
         self.error = ""  # why the last step has failed
-        self.behind_since_ms: int | None = None  # monotonic; since then an upload was due all the time
-        self._waiting_since_ms: int | None = None  # wall time, so that a test can move it
+        self.behind_since_ms: int | None = None  # monotonic time since which an upload has been due without a break
+        # Since when the backlog has waited. This is wall time, so that a test can advance it.
+        self._waiting_since_ms: int | None = None
         self._backlog_offset = -1  # where the backlog began when it was last measured
-        self._backlog_position = 0  # of that offset in its segment
+        self._backlog_position = 0  # the byte position of that offset in its segment
         self._failures = 0
         self._retry_ms = 0
         self._unfinished_basis: _CopyBasis | None = None
@@ -104,7 +110,8 @@ class Uploader:
         """Returns True if `run` has something to do. It reads nothing from the bucket."""
         partition = self.partition
         now_ms = self._host.clock.monotonic_ms()
-        recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
+        # A topic that has lost its settings in a recovery is left alone, because nobody knows whether it is tiered.
+        recovery = self._host.recovery
         if partition.failure is not None or now_ms < self._retry_ms or partition.topic in recovery.unset_topics:
             return False
         is_due = partition.bucket.record.recovery_offset != recovery.offset or self._is_upload_due()
@@ -138,7 +145,7 @@ class Uploader:
 
     @property
     def backlog_bytes(self) -> int:
-        """The size of what is on the disk, and in none of the partition's objects."""
+        """The size of the records that are on the disk, but not yet in any of the partition's objects."""
         return sum(segment.size_bytes for segment in self.rest_on_disk())
 
     def rest_on_disk(self) -> list[SegmentAge]:
@@ -150,7 +157,7 @@ class Uploader:
         if self._backlog_offset != offset:
             try:
                 self._backlog_position = position_of(log, offset)
-            except KafkaStorageError:  # the upload reports it
+            except KafkaStorageError:  # the upload hits the same error, and reports it
                 return [SegmentAge(Offset(log.log_end_offset + 1), size_bytes=0, max_timestamp_ms=-1, modified_ms=0)]
             self._backlog_offset = offset
 
@@ -179,7 +186,9 @@ class Uploader:
                 if new is None:
                     break
                 if new.is_tiered and self._log.flusher.recovery_point < new.end_offset:
-                    await self._log.flush()  # a log that ends before the bucket starts over, and forgets its producers
+                    # Without this, a power cut could leave a log that ends before the bucket does. Such a log starts
+                    # again at the bucket's end, and forgets its producers.
+                    await self._log.flush()
                 if error_code := await self._host.commit(self.partition, self.leader, old, new):
                     raise LogChangedError(f"the controllers have answered {error_code.name}")
                 if new.end_offset > old.end_offset and new.end_offset >= stable_offset:
@@ -201,7 +210,7 @@ class Uploader:
     def _is_large(self) -> bool:
         """Returns True if the next upload may be large.
 
-        This is an upper bound, because it limits the memory of the uploads.
+        When in doubt it returns True, because the result is used to limit the memory of the uploads.
         """
         may_copy_again = self.is_review_due or self.history.damaged or self.partition.config.compacted
         return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
@@ -211,12 +220,16 @@ class Uploader:
             raise LogChangedError(f"this broker no longer leads {self.partition}")
 
     async def _next_record(self, old: RemoteLogRecord) -> RemoteLogRecord | None:
-        """Takes one step of the module's table. Returns the record to commit, or None if nothing is to be done."""
+        """Takes one step from the table at the top of this module.
+
+        Returns the metadata record to commit, or None if there is nothing to do.
+        """
         partition = self.partition
         log = self._log
         if old.recovery_offset != self._host.recovery.offset:
             new = await self._adopt(old)
-            # Restore points from before the recovery may have higher generations, and must not settle later objects.
+            # Restore points from before the recovery may have higher generations. New objects must get a still higher
+            # one, or the sweep would take them for abandoned and delete them.
             new.generation = max(new.generation, self._host.recovery.offset)
             return new
         if old.is_tiered and old.end_offset < log.log_start_offset:
@@ -228,7 +241,8 @@ class Uploader:
 
         objects = await self._objects(old)
         self._check()
-        # A start that nothing explains is damage on this disk, and no reason to delete anything in the bucket.
+        # Use the log start only as far as a known deletion explains it. A later start means that this disk is damaged,
+        # which is no reason to delete anything in the bucket.
         start = old.start_offset if old.is_tiered else min(log.state.explained_to, log.log_start_offset)
         kept = self._usable(objects or [], max(start, old.start_offset))
         if objects is None or len(kept) < len(objects) or not partition.bucket.is_continued:
@@ -252,7 +266,7 @@ class Uploader:
         return await self._copy(old, objects, new.start_offset)
 
     async def _objects(self, old: RemoteLogRecord) -> list[RemoteObject] | None:
-        """Returns the objects of a record, or None if their list is lost and the disk can replace all of it."""
+        """Returns the objects that `old` lists, or None if the list is lost and the disk can replace all of them."""
         while self.partition.bucket.record is old:
             try:
                 return self.history.object_list().objects
@@ -265,16 +279,18 @@ class Uploader:
         raise LogChangedError("the record has changed")
 
     def _usable(self, objects: list[RemoteObject], start: int) -> list[RemoteObject]:
-        """Returns the first objects, up to one that must be uploaded again."""
+        """Returns the objects that can be kept: those before the first one that must be uploaded again."""
         partition = self.partition
         log = self._log
         if not objects or (partition.config.remote_log_copy_disable and partition.bucket.is_continued):
             return objects
         if partition.config.compacted:
-            # Without a tombstone that the disk has dropped, a restore would bring its key back.
+            # Compaction may have dropped a tombstone before it was uploaded. With the old objects, a restore would then
+            # bring the deleted key back.
             lacks_tombstones = log.state.removed_below > end_of(objects[-1])
             is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
-            # After an unclean election, even the first object may lack a record in favor of one that is now lost.
+            # After an unclean election, no object can be kept. Even the first may lack a record that compaction removed
+            # in favor of a newer one, which is now lost.
             if lacks_tombstones or is_large or not partition.bucket.is_continued:
                 return []
         if self._is_erasure_due(objects, start):
@@ -290,9 +306,10 @@ class Uploader:
         return objects
 
     def _is_erasure_due(self, objects: list[RemoteObject], start: int) -> bool:
-        """Returns True if it is time to replace objects that may have records which compaction has removed.
+        """Returns True if it is time to replace objects that may still hold records which compaction has removed.
 
-        It compares sizes, so that it needs no memory of earlier leaders, or of an earlier cleanup.policy.
+        It compares the sizes of the objects and the log, so it need not know what earlier leaders have done, or what
+        cleanup.policy was before.
         """
         partition = self.partition
         log = self._log
@@ -322,7 +339,10 @@ class Uploader:
     async def _copy(
         self, old: RemoteLogRecord, earlier: list[RemoteObject], start: int, *, up_to: int | None = None
     ) -> RemoteLogRecord:
-        """Uploads the object after `earlier`, or as many as reach `up_to`. Returns the record that lists them."""
+        """Uploads one object after those in `earlier`, or as many as are needed to reach the offset `up_to`.
+
+        Returns the metadata record that lists them all.
+        """
         partition = self.partition
         log = self._log
         host = self._host
@@ -354,12 +374,14 @@ class Uploader:
             footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
             writer.finish(name.key(host.bucket.prefix, os.urandom(8)), objects, footer)
             await host.bucket.put(writer.entry.key, writer.data)
-            if writer.data != await host.bucket.get(writer.entry.key):  # some servers store what was damaged on its way
+            # Read the object back, because some servers store data that was damaged in transit.
+            if writer.data != await host.bucket.get(writer.entry.key):
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
             objects.append(writer.entry)
             offset = writer.end_offset
             self.leader.uploaded_producers = (writer.end_offset, snapshot)
-            # Compaction has removed records in favor of those below `cleaned_by`, so one commit must have them too.
+            # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
+            # those newer records, or the bucket would have no value for their keys.
             cleaned_by = log.state.cleaned_by if partition.config.compacted else 0
             if offset >= max(up_to or 0, cleaned_by):
                 break
@@ -376,7 +398,7 @@ class Uploader:
         return await producers_at(self._log, offset)
 
     async def prepare_producers(self) -> None:
-        """Computes what a new follower needs to begin where the bucket ends. It reads only the disk."""
+        """Computes the producer state that a new follower needs to start at the bucket's end, from the disk alone."""
         offset = self.partition.bucket.follower_start
         self.leader.wants_producers = False
         try:
@@ -388,7 +410,8 @@ class Uploader:
     async def _adopt(self, old: RemoteLogRecord) -> RemoteLogRecord:
         """Takes over objects that the metadata do not list.
 
-        Recovered metadata may be older than the bucket. The newest object that fits then says what was listed.
+        Recovered metadata may be older than the bucket. The list is then rebuilt from the footer of the newest object
+        that matches the log.
         """
         bucket = self._host.bucket
         partition = self.partition
@@ -415,7 +438,7 @@ class Uploader:
         return following(old)
 
     def _record(self, old: RemoteLogRecord, objects: Sequence[RemoteObject], start: int) -> RemoteLogRecord:
-        """Returns the record after `old` that lists what these objects have from `start` on."""
+        """Returns the metadata record that follows `old`. It lists these objects from the offset `start` on."""
         new = following(old)
         kept = [entry for entry in objects if end_of(entry) > start]
         new.start_offset = start
