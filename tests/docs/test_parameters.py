@@ -17,18 +17,12 @@ from typing import Any
 import pytest
 from docs.reference_examples import REFERENCE, methods
 
-FOLDERS = ("sdk/", "tables/")
-"""The parts of the reference that are checked."""
-
 Function = Callable[..., Any]
 
 PARAMETER = re.compile(r"^:param (\w+): +\S", re.MULTILINE)
 CROSS_REFERENCE = re.compile(r"\b(?:like|as)\s+`([\w.]+)`")
 LEFT_OUT: dict[str, list[str]] = {
-    path: left_out
-    for page in REFERENCE["API_PAGES"]
-    if page.path.startswith(FOLDERS)
-    for path, left_out in REFERENCE["names_on"](page).items()
+    path: left_out for page in REFERENCE["API_PAGES"] for path, left_out in REFERENCE["names_on"](page).items()
 }
 """Each public class or function, with its members that are not for users."""
 
