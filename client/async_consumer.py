@@ -244,10 +244,10 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         max_consecutive_failures: int = 10,
         concurrency: int = 1,
     ) -> None:
-        """Awaits `handler` for each record and commits it, as `Consumer.run` does. That method describes the other
-        parameters and errors.
+        """Awaits `handler` for each record and commits it, as `Consumer.run` does.
 
-        A cancellation interrupts the running handlers, whose records stay uncommitted.
+        That method describes the other parameters and errors. A cancellation interrupts the running handlers, whose
+        records stay uncommitted.
 
         :param concurrency: how many records may be handled at once, each in its own task. Records with the same
             partition and key are handled one after the other, in order. `max_poll_records` also limits this number.

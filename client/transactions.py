@@ -438,6 +438,8 @@ class TransactionMethods:
         `begin_transaction` does this, too.
 
         :raises IllegalStateError: the producer has no `transactional_id`, or is closed
+        :raises KafkaTimeoutError: it was not done within `max_block_ms`; call it again
+        :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         """
         self._thread.run(self._transactions.initialize())
 
@@ -445,6 +447,8 @@ class TransactionMethods:
         """Begins a transaction. Without one, `send` raises an IllegalStateError.
 
         :raises IllegalStateError: the producer has no `transactional_id`, or a transaction is open already
+        :raises KafkaTimeoutError: it was not done within `max_block_ms`; call it again
+        :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         """
         self._thread.run(self._transactions.begin())
 
@@ -467,6 +471,8 @@ class TransactionMethods:
         :raises IllegalStateError: no transaction is open
         :raises IllegalArgumentError: an offset is not valid, or both `group_metadata` and `group_id` are given, or
             neither
+        :raises KafkaTimeoutError: it was not done within `max_block_ms`; call it again
+        :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         """
         self._thread.run(self._transactions.send_offsets(offsets, _one_group(group_metadata, group_id)))
 
@@ -485,6 +491,8 @@ class TransactionMethods:
 
         :raises InvalidTxnStateError: a `commit_transaction` that timed out had committed the transaction after all
         :raises IllegalStateError: no transaction is open
+        :raises KafkaTimeoutError: it was not done within `max_block_ms`; call it again
+        :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         """
         self._thread.run(self._transactions.abort())
 

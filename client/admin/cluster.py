@@ -364,8 +364,9 @@ class AsyncAdmin(
     async def give_up_damaged(
         self, partition: Partition, *, force: bool = False, timeout_ms: int | None = None
     ) -> list[tuple[int, int]]:
-        """Gives up the records of a partition that are damaged on every replica. Consumers and followers then skip
-        them.
+        """Gives up the records of a partition that are damaged on every replica.
+
+        Consumers and followers then skip them.
 
         :param partition: a `TopicPartition`, or a (topic, number) tuple
         :param force: pass True to give them up even if a replica that may have them does not answer
