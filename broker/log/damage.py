@@ -65,18 +65,22 @@ class LogDamage:
         epochs: EpochCache,
         state: LogState,
         bounds: Callable[[], tuple[Offset, Offset]],
+        on_found: Callable[[], None],
     ) -> None:
-        """Begins to track the damage of a log. `bounds` returns the log start and the log end."""
+        """Begins to track the damage of a log.
+
+        `bounds` returns the log start and the log end. `on_found` is called whenever there is new damage.
+        """
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
         self._state = state
         self._bounds = bounds
+        self._on_found = on_found
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
         self.aborts_unknown: tuple[int, int] | None = None
         self.unrepairable: frozenset[DamagedRange] = frozenset()  # every other replica has said that it lacks these
-        self.on_found: Callable[[], None] | None = None
         self._differing: list[Segment] = []
         self._saved = b""
 
@@ -271,8 +275,12 @@ class LogDamage:
                 damaged.reason,
             )
         self.save_if_possible()
-        if new and self.on_found is not None:
-            self.on_found()
+        if new:
+            self._on_found()
+
+    def repair_attempted(self, unrepairable: Iterable[DamagedRange]) -> None:
+        """Notes the ranges that every other replica has said it lacks, in place of those of the last attempt."""
+        self.unrepairable = frozenset(unrepairable)
 
     def file_differs(self, segment: Segment) -> None:
         """Notes that the file under the segment's name is not the one that the log uses."""
@@ -280,8 +288,7 @@ class LogDamage:
             logger.error("log_file_replaced partition=%s path=%s", self._storage.topic_partition, segment.path)
             self._differing.append(segment)
             self.any = True
-            if self.on_found is not None:
-                self.on_found()
+            self._on_found()
 
     def lose_state(self, producers_from: int | None = None, aborts: tuple[int, int] | None = None) -> None:
         """Notes what must be rebuilt once no range is left; see `FoundDamage`. Call `save` before any file depends on
@@ -295,8 +302,7 @@ class LogDamage:
             self.aborts_unknown = min(first, aborts[0]), max(end, aborts[1])
         if self.lacks_state:
             self.any = True
-            if self.on_found is not None:
-                self.on_found()
+            self._on_found()
 
     def truncated_to(self, end_offset: int) -> None:
         """Shortens the damaged ranges after the log was truncated."""

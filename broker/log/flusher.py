@@ -162,7 +162,7 @@ class Flusher:
                     segment.write_indexes(final=False)
         except OSError as error:  # no sync has failed, so the log is intact
             if isinstance(error, FileNotFoundError):
-                self._storage.on_not_found()
+                self._storage.file_not_found()
             if lacks_descriptors(error):
                 raise DescriptorsExhaustedError(self._storage.topic_partition, error) from error
             raise KafkaStorageError(f"{self._storage.topic_partition}: an index cannot be written: {error}") from error
@@ -216,14 +216,14 @@ class Flusher:
             if self._storage.closed:
                 raise
             if not segment.removed:  # there is nothing left to sync, and the repair syncs what it writes
-                self._storage.on_not_found()
+                self._storage.file_not_found()
         await self._sync_indexes(segment)
 
     async def _sync_names(self) -> None:
         try:
             await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
         except FileNotFoundError:
-            self._storage.on_not_found()  # makes the folder again
+            self._storage.file_not_found()  # makes the folder again
             await asyncio.to_thread(self._sync_folders, self.epochs_unsynced)
 
     async def _sync_indexes(self, segment: Segment) -> None:

@@ -139,13 +139,11 @@ class LogRepair:
                 segment = Segment(storage.file_system, storage.pool, storage.directory, offset, log.config, now_ms)
                 segment.create()
                 log.segments.insert(segment)
-            self._reader.forget_positions()
-            log.log_start_offset = offset
+            log.reveal_from(offset)
             if segment is not None:
                 log.damage.record(segment, [DamagedRange(offset, base_offset, offset, 0, 0, "its segment is missing")])
             log.state.store_log_start(offset)
-            if log.lower_checkpoints is not None:
-                log.lower_checkpoints(log)
+            log.lower_checkpoints()
         except OSError as error:
             raise storage.error(f"the log cannot start at offset {offset}", error) from error
 
@@ -201,8 +199,7 @@ class LogRepair:
         """Writes what a restart must know before it sees the batches."""
         log = self._log
         peer = piece.peer
-        log.truncations += 1
-        self._reader.forget_positions()
+        log.invalidate_reads()
         log.segments.containing(damaged.segment).remove_summary()
         if piece.is_compacted or log.state.has_gaps or not damaged.position:  # otherwise it gets its old bytes back
             log.internals.summaries.next_generation()
@@ -358,8 +355,7 @@ class LogRepair:
             old.remove_summary()
             new.rename_files("")
             new.adopt(log.storage.pool)
-            log.truncations += 1
-            self._reader.forget_positions()
+            log.invalidate_reads()
             new.damage = old.damage
             log.segments.replace([old], new)
             old.removed = True
@@ -415,7 +411,7 @@ class LogRepair:
             if damage.producers_unknown_from is not None and not is_outdated():
                 trusted = Offset(damage.producers_unknown_from)
                 first, end = min(first, trusted), log.log_end_offset + 1
-                log.producer_states = self._snapshots.state_at(log.segments, log.log_end_offset, trusted, _ignore)
+                log.replay_producers(trusted, _ignore)
             for segment in log.segments.from_offset(first):
                 if is_outdated():
                     return

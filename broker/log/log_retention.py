@@ -119,6 +119,5 @@ def _pass_segments(log: PartitionLog, count: int, now_ms: int | None) -> None:
         else:
             log.state.deleted_by_age(now_ms)
         log.advance_log_start_to(end)
-        if log.on_retention is not None:
-            log.on_retention()
+        log.retention_applied()
     log.state.write_log_start(log.log_start_offset)

@@ -7,7 +7,7 @@ Then nothing may be appended until the log is emptied, or opened again and there
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from typing import Protocol
 
 from ...cluster.process.file_system import FileSystem, is_out_of_space
 from ...proto.errors import KafkaStorageError
@@ -19,17 +19,26 @@ from .segments.descriptor_pool import DescriptorPool
 logger = logging.getLogger(__name__)
 
 
+class StorageListener(Protocol):
+    """The open log. While a log is loaded, its storage has no listener."""
+
+    def storage_failed(self) -> None:
+        """Signals that `failure` was set."""
+
+    def file_not_found(self) -> None:
+        """Signals that a file of the log was not found."""
+
+
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
 
     __slots__ = (
+        "_listener",
         "closed",
         "directory",
         "failure",
         "file_system",
         "is_offline",
-        "on_failure",
-        "on_not_found",
         "pool",
         "rebuilt",
         "topic_partition",
@@ -51,9 +60,19 @@ class LogStorage:
         self.failure: str | None = None
         self.is_offline = False  # its whole log directory has failed, so not even emptying it ends the failure
         self.closed = False
-        self.on_failure: Callable[[TopicPartition], None] | None = None
-        self.on_not_found: Callable[[], None] = lambda: None
-        """Call this on the event loop when a file of the log was not found; see `LostFiles.notice`."""
+        self._listener: StorageListener | None = None
+
+    def attach(self, listener: StorageListener) -> None:
+        """Reports to this log from now on, which has just been opened."""
+        self._listener = listener
+
+    def relocate(self, directory: str) -> None:
+        """Goes on with a copy of the log's folder."""
+        self.directory = directory
+
+    def close(self) -> None:
+        """Notes that the log's files are closed for good."""
+        self.closed = True
 
     def has_lost_folder(self) -> bool:
         """Returns True if somebody has deleted the log's folder.
@@ -68,8 +87,23 @@ class LogStorage:
         """Marks the log as unusable."""
         logger.error("log_failed partition=%s directory=%s reason=%s", self.topic_partition, self.directory, reason)
         self.failure = reason
-        if self.on_failure is not None:
-            self.on_failure(self.topic_partition)
+        if self._listener is not None:
+            self._listener.storage_failed()
+
+    def go_offline(self, reason: str) -> None:
+        """Marks the log as unusable for good, because its log directory has failed."""
+        self.is_offline = True
+        if self.failure is None:
+            self.fail(f"its log directory has failed: {reason}")
+
+    def clear_failure(self) -> None:
+        """Makes the log usable again, after it was emptied."""
+        self.failure = None
+
+    def file_not_found(self) -> None:
+        """Reports that a file of the log was not found; see `LostFiles.notice`. Call this on the event loop."""
+        if self._listener is not None:
+            self._listener.file_not_found()
 
     def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
         """Reports that a small file of this log is being rebuilt; see `RebuiltFiles.note`."""
@@ -85,7 +119,7 @@ class LogStorage:
         For the next attempt, it frees descriptors if they ran out, and has lost files repaired.
         """
         if isinstance(error, FileNotFoundError):
-            self.on_not_found()
+            self.file_not_found()
         if lacks_descriptors(error):
             self.pool.free_descriptors()
             return DescriptorsExhaustedError(self.topic_partition, error)

@@ -22,7 +22,10 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         self.noted_high_watermarks: dict[TopicPartition, Offset] = {}
         """As of the last checkpoint, also of logs that are gone."""
         self.high_watermark_of: HighWatermarkOf | None = None
-        """Asks the replica manager; None from it means that it does not know the partition (yet)."""
+
+    def attach_replicas(self, high_watermark_of: HighWatermarkOf | None) -> None:
+        """Asks the replica manager for high watermarks from now on. It returns None for partitions it does not know."""
+        self.high_watermark_of = high_watermark_of
 
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
         return self._logs[key]

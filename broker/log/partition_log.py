@@ -11,6 +11,7 @@ the epoch cache (rule 14), the producers' last sequence numbers (rule 17), and t
 
 Other concerns have their own modules. A log has a `state` (`log_state.py`), a `flusher`, its `compaction` progress and
 its known `damage`. `log_retention.py`, `compaction/`, `log_repair.py` and `scrub.py` work on a log from outside.
+It reaches its log directory and its replica through the two listeners in `listeners.py`.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from ...proto.records.batch import (
 )
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
 from .checkpoints import PARTITION_METADATA, restore_topic_id
-from .compaction.progress import CompactionProgress
+from .compaction.progress import NO_LIMIT, CompactionProgress
 from .damage import LogDamage
 from .disk_gauge import DiskGauge
 from .epoch_cache import EpochEntry
@@ -47,13 +48,14 @@ from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
 from .inactive_segments import InactiveSegments
 from .leader_epochs import LeaderEpochs
+from .listeners import DirectoryListener, RoleListener
 from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for callers that append
 from .log_parts import LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
 from .lost_files import LostFiles
-from .producers.open_transactions import AbortedTransaction
+from .producers.open_transactions import AbortedTransaction, AbortMarker
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
 from .segment_roller import SegmentRoller
@@ -95,9 +97,14 @@ class PartitionLog:
         self.epoch_cache = parts.epoch_cache
         self.producer_states = parts.producer_states
         self.aborted = parts.aborted
-        self.compaction = CompactionProgress(state, parts.epoch_cache, self._write_checkpoints)
+        self.compaction = CompactionProgress(state, parts.epoch_cache, self.write_checkpoints)
         self.damage = LogDamage(
-            storage, segments, parts.epoch_cache, state, lambda: (self.log_start_offset, self.log_end_offset)
+            storage,
+            segments,
+            parts.epoch_cache,
+            state,
+            lambda: (self.log_start_offset, self.log_end_offset),
+            self._damage_found,
         )
         self.lost_files = LostFiles(storage, segments, self.damage, lambda: self.log_start_offset, state)
         self.flusher = Flusher(
@@ -113,9 +120,8 @@ class PartitionLog:
             storage, segments, self._reader, parts.snapshots, parts.aborted, parts.state
         )
         self._roller = SegmentRoller(storage, segments, parts.snapshots)
-        storage.on_not_found = self.lost_files.notice
-        parts.snapshots.on_damage = self.damage.missed_by_replay
-        parts.aborted.check_rebuilt = partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
+        storage.attach(self)
+        parts.aborted.log_opened(partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to))
 
         # What recovery found when the log was opened. The records from the log end up to `missing_up_to` were
         # committed, but only other replicas can still have them (rule 40). `missing_up_to` is 0 if none are missing.
@@ -123,20 +129,13 @@ class PartitionLog:
         self.missing_up_to = Offset(0)
         self.missing_epoch: EpochEntry | None = None  # the log's latest leader epoch before it lost those records
 
-        # Replication sets these.
+        self._role_listener: RoleListener | None = None
         self.first_leader_epoch = LeaderEpoch(0)  # the partition's first epoch, even if its records are gone
-        self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
         self.uploaded_below = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
-        self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
 
-        # The log directory sets these.
+        self._directory_listener: DirectoryListener | None = None
         self.disk = DiskGauge()
         self.is_moving = False  # True during a move to another log directory, when compaction skips the log
-        self.checkpoint_now: Callable[[PartitionLog], None] | None = None  # writes the checkpoints; blocks
-        # Lowers the recovery point and the log start on disk to those of this log, if they are past them. Blocks.
-        self.lower_checkpoints: Callable[[PartitionLog], None] | None = None
-        self.on_flushed: Callable[[], None] | None = None  # called when `owes_flush` may have ended
-        self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
 
         self._flush_at = self._next_flush_offset()
         # These steps failed on disk and must be repeated, although the log in memory looks as if they were done.
@@ -188,6 +187,96 @@ class PartitionLog:
     @property
     def segment_count(self) -> int:
         return len(self.segments)
+
+    # -- the log directory
+
+    def join_directory(self, listener: DirectoryListener, disk: DiskGauge) -> None:
+        """Makes the log part of a log directory: after it was loaded or created, and again after each move."""
+        self._directory_listener = listener
+        self.disk = disk
+
+    def begin_move(self) -> None:
+        """Keeps compaction away from the log while it is copied to another log directory."""
+        self.is_moving = True
+
+    def end_move(self) -> None:
+        """Ends what `begin_move` began, whether or not the log has moved."""
+        self.is_moving = False
+
+    def records_missing(self, up_to: Offset, latest_epoch: EpochEntry | None) -> None:
+        """Notes that a start has found the log to lack committed records, from its end up to this offset (rule 40)."""
+        self.missing_up_to = up_to
+        self.missing_epoch = latest_epoch
+
+    def stop_missing_records(self) -> None:
+        """Notes that the missing records are back, or are lost for good."""
+        self.missing_up_to = Offset(0)
+
+    def write_checkpoints(self) -> None:
+        """Has the checkpoints written at once; see `DirectoryListener`."""
+        if self._directory_listener is not None:
+            self._directory_listener.write_checkpoints(self)
+
+    def lower_checkpoints(self) -> None:
+        """Has the checkpoints lowered to the offsets of this log; see `DirectoryListener`."""
+        if self._directory_listener is not None:
+            self._directory_listener.lower_checkpoints(self)
+
+    def want_flush(self) -> None:
+        """Asks for a flush in the background."""
+        if self._directory_listener is not None:
+            self._directory_listener.flush_wanted(self)
+
+    def storage_failed(self) -> None:
+        """Tells the log directory that the log has failed (`StorageListener`)."""
+        if self._directory_listener is not None:
+            self._directory_listener.log_failed(self)
+
+    def file_not_found(self) -> None:
+        """Looks for lost files (`StorageListener`)."""
+        self.lost_files.notice()
+
+    # -- the role
+
+    def attach_role(self, listener: RoleListener) -> None:
+        """Makes the log that of a replica."""
+        self._role_listener = listener
+
+    def set_first_leader_epoch(self, epoch: LeaderEpoch) -> None:
+        """Takes the partition's first leader epoch from the metadata."""
+        self.first_leader_epoch = epoch
+
+    def note_uploaded(self, end_offset: Offset) -> None:
+        """Notes that the bucket has the records below this offset; 0 if the topic is not tiered."""
+        self.uploaded_below = end_offset
+
+    @property
+    def applies_retention(self) -> bool:
+        """False for a replica that does not lead: it deletes only segments below the log start (rule 36)."""
+        return self._role_listener is None or self._role_listener.is_leader
+
+    @property
+    def is_being_repaired(self) -> bool:
+        """True until a repair has done its last write."""
+        return self._role_listener is not None and self._role_listener.is_being_repaired
+
+    def removable_below(self) -> int:
+        """Returns the offset below which compaction may remove tombstones and markers (rule 41)."""
+        return NO_LIMIT if self._role_listener is None else self._role_listener.removable_below()
+
+    def retention_applied(self) -> None:
+        """Tells the replica that retention has moved the log start."""
+        if self._role_listener is not None:
+            self._role_listener.retention_applied()
+
+    def compaction_ended(self, withheld_below: int) -> None:
+        """Tells the replica of a compaction; see `RoleListener.log_compacted`."""
+        if self._role_listener is not None and not self.closed:
+            self._role_listener.log_compacted(withheld_below)
+
+    def _damage_found(self) -> None:
+        if self._role_listener is not None:
+            self._role_listener.damage_found()
 
     # -- append
 
@@ -386,13 +475,11 @@ class PartitionLog:
     def _advance_to(self, log_end_offset: int, size: int, batches: int = 1) -> None:
         """Updates the end of the log after an append of `size` bytes."""
         self.log_end_offset = Offset(log_end_offset)
-        self.producer_states.end_offset = log_end_offset
-        snapshots = self._snapshots
-        snapshots.due_in -= size + batches * snapshots.batch_weight
-        if snapshots.due_in <= 0:
-            snapshots.write_within(self.producer_states, self.segments.active.base_offset)
+        self.producer_states.advance_to(log_end_offset)
+        if self._snapshots.count_appended(size, batches):
+            self._snapshots.write_within(self.producer_states, self.segments.active.base_offset)
         if log_end_offset >= self._flush_at:
-            self._want_flush()
+            self.want_flush()
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
         """Removes a half-written batch (rule 27). The caller resigns as leader."""
@@ -435,7 +522,7 @@ class PartitionLog:
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
         if not to_delete:
             self._summaries.write(old)
-        self._want_flush()
+        self.want_flush()
         return segment
 
     # -- transactions
@@ -587,7 +674,7 @@ class PartitionLog:
             try:
                 if end_offset < self.state.stored.moved_below:
                     self.state.store_log_start(self.log_start_offset)
-                self._lower_checkpoints()
+                self.lower_checkpoints()
             except OSError as error:
                 take_back()  # nothing was truncated yet, and the next attempt must lower the checkpoints again
                 raise self.storage.error("cannot lower the checkpoints", error) from error
@@ -605,7 +692,7 @@ class PartitionLog:
         self._epochs.truncate_from_end(end_offset)
         self.damage.truncated_to(end_offset)
         self.aborted.truncate_to(end_offset)
-        self.producer_states = self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)
+        self.replay_producers(end_offset, self.aborted.add)
         self._flush_at = self._next_flush_offset()
         self.compaction.uncleaned_from(end_offset)
         self.state.limit_removal_marks(end_offset)
@@ -615,13 +702,24 @@ class PartitionLog:
             self.begin_segment(end_offset, 0)
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
 
-    def _lower_checkpoints(self) -> None:
-        if self.lower_checkpoints is not None:
-            self.lower_checkpoints(self)
+    def replay_producers(self, trusted: Offset, on_abort: Callable[[int, AbortMarker], None]) -> None:
+        """Rebuilds the state of the producers; see `ProducerSnapshots.state_at`. Blocks.
 
-    def _write_checkpoints(self) -> None:
-        if self.checkpoint_now is not None:
-            self.checkpoint_now(self)
+        :raises OSError: the disk failed.
+        """
+        self.producer_states = self._snapshots.state_at(
+            self.segments, self.log_end_offset, trusted, on_abort, self.damage.missed_by_replay
+        )
+
+    def invalidate_reads(self) -> None:
+        """Notes that batches or files are being replaced, so that positions and reads in other threads are void."""
+        self.truncations += 1
+        self._reader.forget_positions()
+
+    def reveal_from(self, offset: Offset) -> None:
+        """Lowers the log start in memory. `LogRepair.lower_start` prepares the segments, and stores it."""
+        self._reader.forget_positions()
+        self.log_start_offset = offset
 
     def truncate_fully_and_start_at(self, offset: Offset) -> None:
         """Empties the log; the next batch gets `offset`. A log that had failed can be used again.
@@ -635,8 +733,8 @@ class PartitionLog:
             self.lost_files.restore_folder()
             self._inactive_segments.settle()
             self._restart_at(offset)
-            self.compaction.uncleanable = None
-            self.storage.failure = None  # all files that may have been damaged are gone
+            self.compaction.try_again()
+            self.storage.clear_failure()  # all files that may have been damaged are gone
         except OSError as error:
             self.storage.fail(f"restarting the log at offset {offset} failed: {error}")
             raise KafkaStorageError(
@@ -656,7 +754,7 @@ class PartitionLog:
         self.truncations += 1
         self.log_start_offset = self.log_end_offset = offset
         try:
-            self._lower_checkpoints()  # first, as in `_truncate_to`
+            self.lower_checkpoints()  # first, as in `_truncate_to`
         except OSError as error:
             if not is_out_of_space(error):
                 raise
@@ -670,7 +768,7 @@ class PartitionLog:
             self.storage.file_system.sync_folder(self.directory)
             self._owes_removal = False
         self.state.store_log_start(offset)
-        self._lower_checkpoints()  # if the disk was full, it has space now; this must succeed before any append
+        self.lower_checkpoints()  # if the disk was full, it has space now; this must succeed before any append
         self.producer_states.clear(offset)
         self._epochs.clear()
         self.damage.state_was_rebuilt()
@@ -714,10 +812,10 @@ class PartitionLog:
                 self.state.write_log_start(self.log_start_offset, is_moved=True)
             except OSError as error:
                 raise self.storage.error("cannot write the log start", error) from error
-        if at_once and (moves or self._owes_log_start) and self.checkpoint_now is not None:
+        if at_once and (moves or self._owes_log_start) and self._directory_listener is not None:
             self._owes_log_start = True  # stays set if the write fails, so that a later call repeats it
             try:
-                self.checkpoint_now(self)
+                self.write_checkpoints()
                 self.state.store_log_start(self.log_start_offset)
             except OSError as error:
                 raise self.storage.error("cannot write a checkpoint", error) from error
@@ -754,9 +852,8 @@ class PartitionLog:
 
     def relocate(self, directory: str) -> None:
         """Switches to a synced copy of the log's folder. No flush, compaction or repair may be running."""
-        self.storage.directory = directory
-        self.truncations += 1  # makes readers in other threads notice, because they may have missed a file
-        self._reader.forget_positions()
+        self.storage.relocate(directory)
+        self.invalidate_reads()  # a thread that reads may have missed a file
         self.take_deleted_files()  # they are deleted with the old folder
         for segment in self.segments:
             segment.relocate(directory)
@@ -784,10 +881,6 @@ class PartitionLog:
         limit = self.config.flush_messages
         return 2**63 if limit is None else self.flusher.recovery_point + limit
 
-    def _want_flush(self) -> None:
-        if self.on_flush_wanted is not None:
-            self.on_flush_wanted(self)
-
     async def flush(self) -> None:
         """Returns once the log's current content is on disk. Only then does the recovery point move.
 
@@ -800,8 +893,8 @@ class PartitionLog:
 
     def _move_flush_offset(self) -> None:
         self._flush_at = self._next_flush_offset()
-        if self.on_flushed is not None:
-            self.on_flushed()
+        if self._role_listener is not None:
+            self._role_listener.log_flushed()
 
     async def flush_if_due(self) -> None:
         """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
@@ -815,7 +908,7 @@ class PartitionLog:
         self.config = config
         self._move_flush_offset()
         if self.owes_flush:
-            self._want_flush()
+            self.want_flush()
 
     def close(self) -> None:
         """Flushes everything, writes indexes and a producer snapshot if there is space, and closes the files. Blocks.
@@ -838,7 +931,7 @@ class PartitionLog:
 
     def close_files(self) -> None:
         """Closes the files without writing anything: the log is being deleted, or the process is ending uncleanly."""
-        self.storage.closed = True
+        self.storage.close()
         self._inactive_segments.abandon()
         for segment in self.segments:
             segment.close_file()

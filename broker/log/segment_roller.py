@@ -40,7 +40,7 @@ class SegmentRoller:
         old = self._segments.active
         if not to_delete:  # otherwise the disk may be full until it is deleted
             old.write_indexes(final=True)
-        states.end_offset = base_offset
+        states.advance_to(base_offset)
         if to_delete:
             self._snapshots.write_within(states, old.base_offset)
         else:

@@ -38,7 +38,7 @@ class BucketView:
         """Applies new metadata. Call it before `Partition.lead` gets the same metadata."""
         self.record = record
         self.tiered_start = Offset(record.start_offset) if record.is_tiered else None
-        self._log.uploaded_below = Offset(record.end_offset if record.is_tiered else 0)
+        self._log.note_uploaded(Offset(record.end_offset if record.is_tiered else 0))
 
     @property
     def follower_start(self) -> Offset:

@@ -105,9 +105,6 @@ class CoordinatedCompaction:
         self._reads: dict[BrokerId, asyncio.Task[None]] = {}  # as the leader: for each follower that is recopying
         self._withheld_below = 0  # as the leader: by its last compaction
         self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
-        progress = partition.log.compaction
-        progress.removable_below = self.removable_below
-        progress.on_cleaned = self._cleaned
 
     def begin_epoch(self, *, leads: bool) -> None:
         """Forgets all that was said under the last leader."""
@@ -188,7 +185,8 @@ class CoordinatedCompaction:
         followers = [] if leader is None else sorted(leader.state.followers)
         return [broker_id for broker_id in followers if self._clean_below.get(broker_id, 0) < self._withheld_below]
 
-    def _cleaned(self, withheld_below: int) -> None:
+    def log_compacted(self, withheld_below: int) -> None:
+        """Tells the leader of a follower's progress. A leader reports the replicas that hold its compaction back."""
         partition = self._partition
         leader = self._partition.leader
         if leader is None:

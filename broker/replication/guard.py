@@ -235,10 +235,8 @@ class ReplicaGuard:
 
         If the process were killed, the old value would make the records that are copied next look committed.
         """
-        log = self.replica.log
         try:
-            if log.checkpoint_now is not None:
-                log.checkpoint_now(log)
+            self.replica.log.write_checkpoints()
         except OSError as error:  # the next periodic checkpoint writes it
             logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
 

@@ -117,7 +117,7 @@ class MissingRecords:
         is_intact = is_filled and replaced_from is None
         if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
-        log.missing_up_to = Offset(0)
+        log.stop_missing_records()
         self._problems.clear(*log.topic_partition, ProblemKind.RECORDS_MISSING)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
         is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset

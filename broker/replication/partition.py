@@ -81,6 +81,12 @@ class PartitionHost(LeaderHost, Protocol):
     def flush_first(self, partition: Partition) -> None:
         """Flushes this follower's log before its leader learns the log end offset."""
 
+    def damage_found(self, partition: Partition) -> None:
+        """Starts to repair this replica's log."""
+
+    def is_being_repaired(self, partition: Partition) -> bool:
+        """Returns True until the repair of this replica has done its last write."""
+
 
 class Partition:
     """One replica. It has no role until `lead` or `follow` is called."""
@@ -130,7 +136,7 @@ class Partition:
         self.bucket: Final = BucketView(log)
         self.guard: Final = ReplicaGuard(self)
         self.compaction: Final = CoordinatedCompaction(self)
-        log.applies_retention = False  # only a leader applies retention; followers copy its log start offset
+        log.attach_role(self)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
@@ -219,9 +225,6 @@ class Partition:
             produces=produces,
         )
         self.guard.take(image)
-        self.log.applies_retention = True
-        self.log.on_retention = self.leader.log_start_advanced
-        self.log.on_flushed = self.leader.flushed
         try:
             self.compaction.began_to_lead()
             self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)
@@ -282,9 +285,6 @@ class Partition:
         self.leader = None
         if leader is not None:
             self._high_watermark = leader.state.high_watermark
-            self.log.applies_retention = False
-            self.log.on_retention = None
-            self.log.on_flushed = None
             leader.resign(error)
         if self._follower_fetches is not None:
             self._follower_fetches.finish_all()
@@ -300,7 +300,7 @@ class Partition:
         # Replicas that are still being added do not count. The controllers use the same rule.
         self.replication_factor = len(image.replicas) - len(image.adding_replicas)
         self.preferred_leader = next(iter(image.replicas), None)
-        self.log.first_leader_epoch = image.first_leader_epoch
+        self.log.set_first_leader_epoch(image.first_leader_epoch)
         was_in_isr = self.in_isr
         self.in_isr = self.host.broker_id in image.isr
         self.electable = self.in_isr or self.host.broker_id in image.eligible_leader_replicas
@@ -326,6 +326,33 @@ class Partition:
 
     def _min_isr(self) -> int:
         return self.config.effective_min_insync_replicas(self.replication_factor)
+
+    # --- the listener of the log (RoleListener) --------------------------------------------------------------
+
+    @property
+    def is_leader(self) -> bool:
+        return self.leader is not None
+
+    @property
+    def is_being_repaired(self) -> bool:
+        return self.closed is None and self.host.is_being_repaired(self)
+
+    def removable_below(self) -> int:
+        return self.compaction.removable_below()
+
+    def log_flushed(self) -> None:
+        if self.leader is not None:
+            self.leader.flushed()
+
+    def retention_applied(self) -> None:
+        if self.leader is not None:
+            self.leader.log_start_advanced()
+
+    def log_compacted(self, withheld_below: int) -> None:
+        self.compaction.log_compacted(withheld_below)
+
+    def damage_found(self) -> None:
+        self.host.damage_found(self)
 
     # --- offsets and readers ---------------------------------------------------------------------------------
 

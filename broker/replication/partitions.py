@@ -186,7 +186,6 @@ class Partitions:
             broker_id, log_dirs, self.problems, self._failure_sender.want, are_lost=log_dir_lost
         )
         log_dirs.on_failure.append(self._log_dir_failed)
-        log_dirs.mover.is_being_repaired = self._is_being_repaired
 
     @property
     def image(self) -> MetadataImage:
@@ -255,6 +254,12 @@ class Partitions:
         """Returns True if another replica in sync has space on its disk."""
         others = leader.state.isr.committed - {self.broker_id}
         return not others <= self._full_brokers()
+
+    def damage_found(self, partition: Partition) -> None:
+        self.repairs.damage_found(partition)
+
+    def is_being_repaired(self, partition: Partition) -> bool:
+        return self.repairs.is_running(partition)
 
     def fetch_again(self, partition: Partition) -> None:
         if partition.may_fetch and partition not in self._flushes:
@@ -345,10 +350,6 @@ class Partitions:
         if self._log_dirs.has_several:
             full = [log_dir.folder for log_dir in self._log_dirs.working if log_dir.disk.gauge.is_full]
             self.problems.log_dirs(self._log_dirs.failures, full)
-
-    def _is_being_repaired(self, key: TopicIdPartition) -> bool:
-        partition = self.by_key.get((key.topic_id.bytes, key.partition))
-        return partition is not None and self.repairs.is_running(partition)
 
     def _registered_epoch(self, broker_id: BrokerId) -> BrokerEpoch | None:
         broker = self._image.brokers.get(broker_id)
@@ -515,9 +516,7 @@ class Partitions:
         config = image.broker_config(self.broker_id)
         self._leader_quota.set_rate(int(config.get("leader.replication.throttled.rate", LONG_MAX)))
         self._follower_quota.set_rate(int(config.get("follower.replication.throttled.rate", LONG_MAX)))
-        self._log_dirs.mover.bytes_per_second = int(
-            config.get("replica.alter.log.dirs.io.max.bytes.per.second", LONG_MAX)
-        )
+        self._log_dirs.mover.set_rate(int(config.get("replica.alter.log.dirs.io.max.bytes.per.second", LONG_MAX)))
         self._fetchers.quota_changed()  # also needed if only the list of throttled replicas has changed
 
     def _reconfigure(self, name: str) -> None:
@@ -657,7 +656,8 @@ class Partitions:
         self.on_created(partition)
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition
-        self.repairs.watch(partition)
+        if log.damage:
+            self.damage_found(partition)
         self._missing_records.replica_created(partition)
         return partition
 

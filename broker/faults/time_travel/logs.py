@@ -189,7 +189,7 @@ class LogTimeTravel:
             await log.flush()
             await cleaner.clean_now(key, wanted, 0)
         expired = min(expired_below(parts, log.config, now_ms), wanted)
-        if expired > log.compaction.removable_below():
+        if expired > log.removable_below():
             return len(self._in_sync(partition)) >= partition.replication_factor
         if expired and self._purged.get(str(key)) != (expired, len(parts)):
             for _ in range(_PASSES_MAX):

@@ -86,7 +86,7 @@ def map_batch(batch: bytes, header: RecordBatchHeader, offsets: OffsetMap, pause
             step_end = _next_step(cursor, pause)
         key = cursor.key
         if key is not None and cursor.offset >= start_offset and not offsets.put(key, cursor.offset):
-            offsets.end_offset = cursor.offset
+            offsets.end_at(cursor.offset)
             return False
     return True
 

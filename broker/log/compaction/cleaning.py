@@ -106,6 +106,10 @@ class Pace:
     _bytes: int = 0
     _earlier_work_s: float = 0.0
 
+    def set_rate(self, bytes_per_second_max: float) -> None:
+        """Applies a new rate, also to a pause that has begun."""
+        self.bytes_per_second_max = bytes_per_second_max
+
     def worked(self, size_bytes: int, is_over: Callable[[], bool]) -> None:
         """Counts bytes that were read or written, and pauses if it is time to.
 
@@ -136,7 +140,7 @@ class Pace:
 
 
 class Cleaning:
-    """The compaction of one log. Any thread may set `abort`; the working thread calls `is_wanted`."""
+    """The compaction of one log. Any thread may call `abort`; the working thread calls `is_wanted`."""
 
     def __init__(
         self,
@@ -166,10 +170,14 @@ class Cleaning:
         self._now_ms = now_ms
         self._is_wanted = is_wanted
         self._aborted = aborted
-        self.abort = False
+        self._is_aborted = False
+
+    def abort(self) -> None:
+        """Makes the working thread give up soon."""
+        self._is_aborted = True
 
     def _is_over(self) -> bool:
-        return self.abort or not self._is_wanted()
+        return self._is_aborted or not self._is_wanted()
 
     def _pause(self) -> None:
         self.pace.worked(0, self._is_over)
@@ -246,7 +254,7 @@ class Cleaning:
                     offsets.unmarked.add(header.producer_id)
                 if not map_batch(batch, header, offsets, self._pause):
                     return offsets
-        offsets.end_offset = end_offset
+        offsets.end_at(end_offset)
         return offsets
 
     def clean(

@@ -105,7 +105,7 @@ class LogCleaner:
         backoff_ms = self._config.backoff_ms
         self._config = config
         if self._running is not None:
-            self._running[1].pace.bytes_per_second_max = config.io_max_bytes_per_second
+            self._running[1].pace.set_rate(config.io_max_bytes_per_second)
         if self._task is not None and self._is_resting and config.backoff_ms != backoff_ms:
             self._task.cancel()
             self.start()
@@ -115,14 +115,14 @@ class LogCleaner:
         task, self._task = self._task, None
         if task is not None:
             if self._running is not None:
-                self._running[1].abort = True
+                self._running[1].abort()
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
     def forget(self, log: PartitionLog) -> None:
         """Aborts the compaction of a log that was removed."""
         if self._running is not None and self._running[0] is log:
-            self._running[1].abort = True
+            self._running[1].abort()
 
     async def leave_alone(self, log: PartitionLog) -> None:
         """Returns when a log that `is_moving` is no longer being compacted."""
@@ -150,7 +150,7 @@ class LogCleaner:
         """Excludes the chosen log from now on, because nobody knows what is wrong with it."""
         log, self._chosen = self._chosen, None
         if log is not None:
-            log.compaction.uncleanable = repr(error)
+            log.compaction.give_up(repr(error))
 
     # -- choosing
 
@@ -202,8 +202,8 @@ class LogCleaner:
         log = self._logs.get(key)
         if log is None or not self.may_clean(log):
             return None
-        if log.flush_due and log.on_flush_wanted is not None:  # after a restart, no append may have done that
-            log.on_flush_wanted(log)
+        if log.flush_due:  # after a restart, no append may have done that
+            log.want_flush()
         self._chosen = log
         try:
             cleanable = self.cleanable(key, log)
@@ -251,7 +251,7 @@ class LogCleaner:
         except KafkaStorageError as error:
             logger.error("log_cleaning_failed partition=%s error=%s", log.topic_partition, error)
         except KafkaError as error:
-            log.compaction.uncleanable = str(error)
+            log.compaction.give_up(str(error))
             logger.error(
                 "log_uncleanable partition=%s error_type=%s error=%s", log.topic_partition, type(error).__name__, error
             )
@@ -301,7 +301,7 @@ class LogCleaner:
             lambda: log.config.compacted,
             aborted,
             is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
-            removable_below=log.compaction.removable_below(),
+            removable_below=log.removable_below(),
             expired_below=expired_below,
         )
         self._running = (log, cleaning)
@@ -351,10 +351,9 @@ class LogCleaner:
                 log.internals.summaries.write_missing()  # each swap has made all summaries old ones
         if log.truncations != truncations:
             return False
-        log.compaction.cleaned_to = Offset(offsets.end_offset)
+        log.compaction.advance_to(Offset(offsets.end_offset))
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
-        if log.compaction.on_cleaned is not None and not log.closed:
-            log.compaction.on_cleaned(max((total.withheld_below for total in totals), default=0))
+        log.compaction_ended(max((total.withheld_below for total in totals), default=0))
         return offsets.end_offset > cleanable.first_dirty_offset
 
     async def _replace(
@@ -403,7 +402,7 @@ async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, tru
     """
     is_noted = False
     try:
-        if not log.closed and log.truncations == truncations and removed_below <= log.compaction.removable_below():
+        if not log.closed and log.truncations == truncations and removed_below <= log.removable_below():
             log.state.note_removed(removed_below)
             is_noted = True
     finally:

@@ -58,6 +58,10 @@ class OffsetMap:
         latest[short] = offset
         return True
 
+    def end_at(self, end_offset: int) -> None:
+        """Notes that all records below `end_offset` were added, and no further one will be."""
+        self.end_offset = end_offset
+
     def is_replaced(self, key: bytes, offset: int) -> bool:
         """Returns True if the map has a later record with the key of this one."""
         if offset < self.start_offset:

@@ -1,4 +1,4 @@
-"""How far one log is compacted, and how far its compaction may go (rule 41)."""
+"""How far one log is compacted (rule 41)."""
 
 from __future__ import annotations
 
@@ -24,10 +24,18 @@ class CompactionProgress:
         """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
         self.uncleanable: str | None = None
         """Why compaction skips this log until the next start."""
-        self.removable_below: Callable[[], int] = _no_limit
-        """Returns the offset up to which all replicas are compacted. Replication sets it."""
-        self.on_cleaned: Callable[[int], None] | None = None
-        """Called after each compaction, with the end of what it had to keep for other replicas; 0 if nothing."""
+
+    def advance_to(self, offset: Offset) -> None:
+        """Notes that compaction has processed everything below `offset`, in this process or in an earlier one."""
+        self.cleaned_to = offset
+
+    def give_up(self, reason: str) -> None:
+        """Makes compaction skip this log."""
+        self.uncleanable = reason
+
+    def try_again(self) -> None:
+        """Ends what `give_up` began, because the log was emptied."""
+        self.uncleanable = None
 
     def will_be_cleaned_by(self, offset: Offset, epoch_of_last: LeaderEpoch | None = None) -> None:
         """Notes on disk that records may be missing from now on, because later ones below `offset` replaced them.
@@ -58,7 +66,3 @@ class CompactionProgress:
         if self._owes_checkpoint:
             self._write_checkpoints()
             self._owes_checkpoint = False
-
-
-def _no_limit() -> int:
-    return NO_LIMIT

@@ -70,12 +70,15 @@ class LogMover:
         self._moves: dict[TopicIdPartition, _Move] = {}
         self._wake = asyncio.Event()
         self.bytes_per_second = LONG_MAX
-        self.is_being_repaired: Callable[[TopicIdPartition], bool] = lambda _: False
         for target in managers:
             for key, path in target.future_folders.items():
                 source = next((manager for manager in managers if key in manager.logs and manager is not target), None)
                 if source is None or self.move(key, source, target) is not ErrorCode.NONE:
                     target.discard_folder(path)
+
+    def set_rate(self, bytes_per_second: int) -> None:
+        """Limits how fast logs are copied, beginning within a second."""
+        self.bytes_per_second = bytes_per_second
 
     def move(self, key: TopicIdPartition, source: LogManager, target: LogManager) -> ErrorCode:
         """Starts to move a log, and cancels any earlier move of it. If `target` is `source`, it stays."""
@@ -133,7 +136,7 @@ class LogMover:
         elif move.target.disk.gauge.is_full:
             self._end(move, f"the disk of {move.target.folder} is full")
         is_void = move.copy is not None and move.copy.has_changed
-        is_damaged = bool(move.log.damage) or self.is_being_repaired(move.key)
+        is_damaged = bool(move.log.damage) or move.log.is_being_repaired
         return self._moves.get(move.key) is move and not is_void and not is_damaged
 
     async def _attempt(self, move: _Move) -> None:
@@ -141,7 +144,7 @@ class LogMover:
             return
         log = move.log
         try:
-            log.is_moving = True
+            log.begin_move()
             await move.source.cleaner.leave_alone(log)
             if self._may_go_on(move):
                 move.copy = LogCopy(move.target.file_system, log, move.directory)
@@ -149,7 +152,7 @@ class LogMover:
         except (OSError, KafkaStorageError) as error:
             await self._failed(move, error)
         finally:
-            log.is_moving = False
+            log.end_move()
             move.copy = None
 
     async def _failed(self, move: _Move, error: Exception) -> None:

@@ -36,11 +36,6 @@ class Checkpointer:
         self._folder = folder
         self.files = OffsetCheckpoints(file_system, folder, rebuilt)
 
-    def watch(self, log: PartitionLog) -> None:
-        """Lets the log have its checkpoints written whenever it cannot wait for the next regular write."""
-        log.checkpoint_now = self._write_now
-        log.lower_checkpoints = self._lower
-
     async def checkpoint(self) -> bool:
         """Writes what has changed of recovery points, log starts and high watermarks. Returns False if logs were
         deleted or cut all the time, so that the next attempt must do it.
@@ -81,7 +76,7 @@ class Checkpointer:
             },
         )
 
-    def _write_now(self, log: PartitionLog) -> None:
+    def write_now(self) -> None:
         """Writes the checkpoints at once.
 
         This is needed after compacted records were cut off, so that a restart does not take what comes next for
@@ -92,7 +87,7 @@ class Checkpointer:
         self.files.outdate()
         self.write()
 
-    def _lower(self, log: PartitionLog) -> None:
+    def lower(self, log: PartitionLog) -> None:
         """Lowers the checkpoints before flushed records are cut off, or others are written below an old log start,
         which would hide them.
 

@@ -179,6 +179,10 @@ class FolderClaim:
         except OSError as error:
             logger.error("meta_properties_not_restored path=%s error=%s", path, error)
 
+    def disk_failed(self) -> None:
+        """Notes that the folder's disk has failed while the broker runs."""
+        self.has_failed = True
+
     def release(self) -> None:
         """Unlocks the folder. May be called twice."""
         lock, self._lock = self._lock, None

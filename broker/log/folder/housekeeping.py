@@ -91,10 +91,16 @@ class LogHousekeeping:
 
     def watch(self, log: PartitionLog) -> None:
         """Follows the flush settings of a log. Call this when a log was created, or its configuration changed."""
-        if self._task is not None:
-            log.on_flush_wanted = self._flush_if_due
-            if log.config.flush_ms is not None:
-                self._wake.set()
+        if self._task is not None and log.config.flush_ms is not None:
+            self._wake.set()
+
+    def set_producer_id_expiration(self, expiration_ms: int) -> None:
+        """Applies a new value of producer.id.expiration.ms."""
+        self.producer_id_expiration_ms = expiration_ms
+
+    def hurry_retention(self, is_urgent: bool) -> None:
+        """Notes whether the disk of another broker is full."""
+        self.others_lack_space = is_urgent
 
     def created(self, log: PartitionLog) -> None:
         """Begins to watch a new log.
@@ -137,8 +143,6 @@ class LogHousekeeping:
         if task is not None:
             task.cancel()
             await asyncio.gather(task, *self._flushes, return_exceptions=True)
-        for log in self._logs.values():
-            log.on_flush_wanted = None
 
     async def _run(self) -> None:
         config = self._config
@@ -197,7 +201,8 @@ class LogHousekeeping:
                 self._flushed_ms[log] = now_ms
                 self._start(log, log.flush())
 
-    def _flush_if_due(self, log: PartitionLog) -> None:
+    def flush_if_due(self, log: PartitionLog) -> None:
+        """Flushes a log in the background for as long as a flush is due. Does nothing unless the work is started."""
         if log not in self._flushing and self._task is not None:  # a running task flushes new records too
             self._flushing.add(log)
             self._start(log, self._flush_while_due(log))
@@ -208,7 +213,7 @@ class LogHousekeeping:
                 await log.flush_if_due()
         except DescriptorsExhaustedError as error:
             logger.warning("flush_delayed partition=%s error=%s", log.topic_partition, error)
-            asyncio.get_running_loop().call_later(_DESCRIPTORS_AGAIN_SECONDS, self._flush_if_due, log)
+            asyncio.get_running_loop().call_later(_DESCRIPTORS_AGAIN_SECONDS, self.flush_if_due, log)
         finally:
             self._flushing.discard(log)
 

@@ -274,12 +274,10 @@ class LogManager:
         """
         logger.error("log_directory_failed folder=%s error=%s", self._folder, reason)
         self.failure = reason
-        self.claim.has_failed = True
+        self.claim.disk_failed()
         self.run_marker.revoke()
         for log in self.logs.values():
-            log.storage.is_offline = True
-            if log.failure is None:
-                log.storage.fail(f"its log directory has failed: {reason}")
+            log.storage.go_offline(reason)
 
     def discard_folder(self, path: str) -> None:
         """Schedules the removal of a folder that is not a log. If the disk fails, the next start finds it."""
@@ -414,35 +412,17 @@ class LogManager:
 
     def _add(self, log: PartitionLog) -> None:
         self.logs.add(log)
-        self.checkpointer.watch(log)
-        log.storage.on_failure = self._log_failed
-        log.disk = self.disk.gauge
+        log.join_directory(self, self.disk.gauge)
 
     def _take_shortage(self, log: PartitionLog) -> None:
         short = self.short_logs.get(log.topic_partition)
         if short is not None and short.topic_id in (None, log.topic_id):
-            log.missing_up_to = short.missing_up_to
-            log.missing_epoch = short.latest_epoch
-
-    def _log_failed(self, topic_partition: TopicPartition) -> None:
-        if self.failure is None:
-            self.run_marker.revoke()
-        if self._on_log_failure is not None:
-            # Not at once, so that the caller of the failed operation gets its error first.
-            asyncio.get_running_loop().call_soon(self._report_failure, topic_partition)
-
-    def _report_failure(self, topic_partition: TopicPartition) -> None:
-        key = self.logs.key_of(topic_partition)
-        if self._on_log_failure is None or key is None:
-            return
-        storage = self.logs[key].storage
-        if storage.failure is not None:
-            self._on_log_failure(key, storage.failed())
+            log.records_missing(short.missing_up_to, short.latest_epoch)
 
     def reconfigure(self, cleaner: LogCleanerConfig, producer_id_expiration_ms: int) -> None:
         """Applies the broker's settings that can change while it runs."""
         self.cleaner.reconfigure(cleaner)
-        self._housekeeping.producer_id_expiration_ms = producer_id_expiration_ms
+        self._housekeeping.set_producer_id_expiration(producer_id_expiration_ms)
 
     @property
     def producer_id_expiration_ms(self) -> int:
@@ -524,6 +504,32 @@ class LogManager:
         self._housekeeping.forget(log)
         self.cleaner.forget(log)
         self.checkpointer.files.outdate()
+
+    # -- the listener of the logs (DirectoryListener)
+
+    def write_checkpoints(self, log: PartitionLog) -> None:
+        self.checkpointer.write_now()
+
+    def lower_checkpoints(self, log: PartitionLog) -> None:
+        self.checkpointer.lower(log)
+
+    def flush_wanted(self, log: PartitionLog) -> None:
+        self._housekeeping.flush_if_due(log)
+
+    def log_failed(self, log: PartitionLog) -> None:
+        if self.failure is None:
+            self.run_marker.revoke()
+        if self._on_log_failure is not None:
+            # Not at once, so that the caller of the failed operation gets its error first.
+            asyncio.get_running_loop().call_soon(self._report_failure, log.topic_partition)
+
+    def _report_failure(self, topic_partition: TopicPartition) -> None:
+        key = self.logs.key_of(topic_partition)
+        if self._on_log_failure is None or key is None:
+            return
+        storage = self.logs[key].storage
+        if storage.failure is not None:
+            self._on_log_failure(key, storage.failed())
 
     # -- start
 
@@ -623,7 +629,7 @@ class LogManager:
             is_shorter = log.log_end_offset < max(cleaned_to, known.recovery_points.get(name, 0))
             may_be_older = is_shorter or log.state.cleaned_by < cleaned_to or log.state.is_in_doubt
             if not may_be_older and known.is_about(name, log.topic_id):
-                log.compaction.cleaned_to = cleaned_to
+                log.compaction.advance_to(cleaned_to)
             is_void = is_void or not log.compaction.cleaned_to
         if is_void:  # before the log grows past that offset again, with records that were never compacted
             self.checkpointer.files.forget_cleaned()
@@ -692,7 +698,7 @@ class LogManager:
         `on_log_failure` is called for each log that fails, even if no caller is waiting for it. `on_fatal` is called if
         a bug has ended the background work; the process must end then.
         """
-        self.logs.high_watermark_of = high_watermark_of
+        self.logs.attach_replicas(high_watermark_of)
         self._on_log_failure = on_log_failure
         self.disk.measure()
         self._housekeeping.start(on_fatal)
@@ -701,7 +707,7 @@ class LogManager:
 
     def hurry_retention(self, is_urgent: bool) -> None:
         """Makes retention run every few seconds, as on a full disk, while the disk of another broker is full."""
-        self._housekeeping.others_lack_space = is_urgent
+        self._housekeeping.hurry_retention(is_urgent)
 
     async def apply_retention(self) -> int:
         """Deletes expired segments of every log, never past its high watermark. Returns how many."""

@@ -48,11 +48,21 @@ class AbortedTransactions:
     ) -> None:
         self._file_system = file_system
         self._directory = directory
-        self.find_markers = find_markers
+        self._find_markers = find_markers
         self._on_rebuilt = on_rebuilt
-        self.check_rebuilt: Callable[[int], Exception | None] = lambda _: None
-        """Takes the base offset of an index that was rebuilt. Returns an error for readers if it may lack entries."""
+        self._check_rebuilt: Callable[[int], Exception | None] = lambda _: None
         self._indexes: list[TransactionIndex] = []  # in the order of the segments
+
+    def segments_recovered(self, find_markers: FindMarkers) -> None:
+        """Rebuilds damaged indexes with `find_markers` from now on, because a start has settled the log's segments."""
+        self._find_markers = find_markers
+
+    def log_opened(self, check_rebuilt: Callable[[int], Exception | None]) -> None:
+        """Checks each rebuilt index from now on.
+
+        `check_rebuilt` takes the base offset of the index, and returns an error for readers if it may lack entries.
+        """
+        self._check_rebuilt = check_rebuilt
 
     def relocate(self, directory: str) -> None:
         """Goes on with a copy of the log's folder."""
@@ -138,13 +148,13 @@ class AbortedTransactions:
         damaged = self._indexes[position]
         logger.warning("log_index_rebuilt path=%s error=%s", self._path(damaged.base_offset), error)
         index = self._new(damaged.base_offset)
-        for marker in self.find_markers(damaged.base_offset):  # if this fails, the next reader must try again
+        for marker in self._find_markers(damaged.base_offset):  # if this fails, the next reader must try again
             index.add(marker)
         damaged.remove()
         self._indexes[position] = index
         self._on_rebuilt(error)
         self._write_if_possible(index)
-        if (doubt := self.check_rebuilt(index.base_offset)) is not None and is_read:
+        if (doubt := self._check_rebuilt(index.base_offset)) is not None and is_read:
             raise doubt
         return index
 
@@ -153,7 +163,7 @@ class AbortedTransactions:
 
         :raises OSError: the disk failed.
         """
-        markers = list(self.find_markers(base_offset))
+        markers = list(self._find_markers(base_offset))
         self.remove_between(base_offset, base_offset + 1)
         for marker in markers:
             self.add(base_offset, marker)

@@ -54,8 +54,6 @@ class ProducerSnapshots:
         self._offsets = sorted(offsets)
         self._unsynced: set[int] = set()
         self._deleted_files: list[str] = []
-        self.on_damage: Callable[[DamagedRange, int], None] = lambda *_: None
-        """Takes a range that `state_at` has to skip, and the offset where the replay has begun."""
         self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
         self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
 
@@ -122,6 +120,11 @@ class ProducerSnapshots:
                 raise
             logger.warning("producer_snapshot_not_written path=%s error=%s", self.path(end_offset), error)
 
+    def count_appended(self, size_bytes: int, batches: int) -> bool:
+        """Counts batches that were appended. Returns True if it is time for `write_within`."""
+        self.due_in -= size_bytes + batches * self.batch_weight
+        return self.due_in <= 0
+
     def write_within(self, states: ProducerStates, base_offset: int) -> None:
         """Writes an extra snapshot within the segment that begins at `base_offset`. If there are many, another one is
         removed. A failure only means that a later truncation has to read more.
@@ -180,10 +183,12 @@ class ProducerSnapshots:
         end_offset: Offset,
         trusted: Offset,
         on_abort: Callable[[int, AbortMarker], None],
+        on_damage: Callable[[DamagedRange, int], None],
         checked: Container[int] = (),
     ) -> ProducerStates:
         """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the headers after
         it. Calls `on_abort` with each aborted transaction that ended there, and the base offset of its segment.
+        Calls `on_damage` with each range that it has to skip, and the offset where the replay has begun.
 
         The batches are checked, except in the segments whose base offsets are in `checked`.
         """
@@ -200,12 +205,12 @@ class ProducerSnapshots:
             self.due_in = _DISTANCE_BYTES if expected == begin else 0
             is_checked = segment.base_offset in checked
             for position, header in (
-                segment.headers(start) if is_checked else self._intact_batches(segment, start, begin, end)
+                segment.headers(start) if is_checked else _intact_batches(segment, start, begin, end, on_damage)
             ):
                 if header.base_offset < states.end_offset:
                     continue
                 if self.due_in <= 0 and segment is segments.active:
-                    states.end_offset = expected
+                    states.advance_to(expected)
                     self.write_within(states, segment.base_offset)
                 self.due_in -= header.size_bytes + self.batch_weight
                 if header.base_offset != expected or lacks_records(header):
@@ -218,15 +223,8 @@ class ProducerSnapshots:
                 expected = header.next_offset
         if expected != end_offset:
             states.batch_missing()
-        states.end_offset = end_offset
+        states.advance_to(end_offset)
         return states
-
-    def _intact_batches(self, segment: Segment, position: int, begin: int, end_offset: int) -> Iterator[IntactBatch]:
-        for item in _scan(segment, end_offset).run(position):
-            if not isinstance(item, DamagedRange):
-                yield item
-            elif item.end_offset > begin:
-                self.on_damage(item, begin)
 
     def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
         """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches
@@ -290,6 +288,16 @@ def _scan(segment: Segment, end_offset: int | None) -> SegmentScan:
     return SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True)
 
 
+def _intact_batches(
+    segment: Segment, position: int, begin: int, end_offset: int, on_damage: Callable[[DamagedRange, int], None]
+) -> Iterator[IntactBatch]:
+    for item in _scan(segment, end_offset).run(position):
+        if not isinstance(item, DamagedRange):
+            yield item
+        elif item.end_offset > begin:
+            on_damage(item, begin)
+
+
 def replay_up_to(states: ProducerStates, segments: list[Segment], offset: int) -> Iterator[DamagedRange | None]:
     """Brings `states` to `offset`. Yields the damage on the way, and None whenever other work should get its turn."""
     work_bytes = 0
@@ -310,7 +318,7 @@ def replay_up_to(states: ProducerStates, segments: list[Segment], offset: int) -
             if (work_bytes := work_bytes + header.size_bytes + _DISTANCE_BYTES // _DISTANCE_BATCHES) > _STEP_BYTES:
                 work_bytes = 0
                 yield None
-    states.end_offset = offset
+    states.advance_to(offset)
 
 
 def record_batch(
@@ -321,7 +329,7 @@ def record_batch(
         states.batch_missing()
     if header.producer_id >= 0:
         replay_batch(states, pread, position, header)
-    states.end_offset = header.next_offset
+    states.advance_to(header.next_offset)
 
 
 def replay_batch(

@@ -231,6 +231,10 @@ class ProducerStates:
             entry.transaction_start = Offset(base_offset)
             self.transactions.begin(base_offset)
 
+    def advance_to(self, end_offset: int) -> None:
+        """Notes that all batches below `end_offset` were recorded."""
+        self.end_offset = end_offset
+
     def record_marker(
         self, header: RecordBatchHeader, offset: int, marker: TransactionMarker | None
     ) -> AbortMarker | None:

@@ -217,7 +217,7 @@ class LogLoader:
         if (was_at := max(offsets[SNAPSHOT_SUFFIX][-1:] + offsets[SUMMARY_SUFFIX][-1:], default=0)) > end:
             self._shorten(f"there are files for offset {was_at}")
         rows = SegmentList(segments)
-        self._aborted.find_markers = partial(self._snapshots.aborts_in, rows)
+        self._aborted.segments_recovered(partial(self._snapshots.aborts_in, rows))
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
         unread = (segment for segment in segments if segment.base_offset not in self._scanned)
         below = partial(epochs_below, self._runs, unread, self._check.gaps_end is not None)
@@ -570,9 +570,11 @@ class LogLoader:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
         if not ranges:
-            self._snapshots.on_damage = self._stop_replay
             with suppress(DamagedBatchError):  # in a segment that was taken on trust, and whose snapshot is gone
-                return self._snapshots.state_at(rows, end, trusted, self._aborted.add, self._scanned), None
+                states = self._snapshots.state_at(
+                    rows, end, trusted, self._aborted.add, self._stop_replay, self._scanned
+                )
+                return states, None
         states = self._snapshots.load_latest(rows.base_offset, min(max(trusted, rows.base_offset), end))
         return states, self._recovery.replay_to_end(states, self._segments, end)
 

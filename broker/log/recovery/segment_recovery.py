@@ -146,7 +146,7 @@ class SegmentRecovery:
         elif hidden:
             scanned.aborts_unknown_from = hidden[0].first_offset
         if states is not None:
-            states.end_offset = scanned.end_offset if end_offset is None else end_offset
+            states.advance_to(scanned.end_offset if end_offset is None else end_offset)
             self._has_missed = self._has_missed or bool(hidden)
         elif not hidden:
             self._without_transactions.add(segment.base_offset)
@@ -196,4 +196,4 @@ class SegmentRecovery:
                 expected = part.header.next_offset
         if expected != end_offset:
             states.batch_missing()
-        states.end_offset = end_offset
+        states.advance_to(end_offset)

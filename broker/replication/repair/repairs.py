@@ -92,12 +92,6 @@ class Repairs:
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self._is_stopped = False
 
-    def watch(self, partition: Partition) -> None:
-        """Repairs this replica from now on, whenever its log has damage."""
-        partition.log.damage.on_found = lambda: self._found(partition)
-        if partition.log.damage:
-            self._found(partition)
-
     def replace_stale_segments(self, partition: Partition) -> None:
         """Starts to hand the leadership over if the log has stale segments and another log may be better.
 
@@ -154,7 +148,8 @@ class Repairs:
         running.wakeup.set()
         return given_up
 
-    def _found(self, partition: Partition) -> None:
+    def damage_found(self, partition: Partition) -> None:
+        """Starts the repair of a replica whose log has damage, or wakes up the one that is running."""
         if self._is_stopped or partition.closed is not None:
             return
         running = self._running.get(partition)

@@ -77,7 +77,7 @@ class ReplicaRepair:
                     lacked.add(rest)
                     with_unfit_copy.update(self._unfit)
             offset = next_range.end_offset
-        damage.unrepairable = frozenset(lacked)
+        damage.repair_attempted(lacked)
         self.with_unfit_copy = with_unfit_copy
         if damage.lacks_state and not damage.ranges:
             first_offset, end_offset = self._writer.state_span()

@@ -38,8 +38,8 @@ MUTANTS: Final = (
                 PartitionLog,
                 "_truncate_to",
                 (
-                    "self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)",
-                    "type(self.producer_states)(end_offset)",
+                    "self.replay_producers(end_offset, self.aborted.add)",
+                    "self.producer_states = type(self.producer_states)(end_offset)",
                 ),
             ),
         ),
@@ -54,9 +54,8 @@ MUTANTS: Final = (
                 PartitionLog,
                 "_truncate_to",
                 (
-                    "self.producer_states = "
-                    "self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)",
-                    "self.producer_states.end_offset = end_offset",
+                    "self.replay_producers(end_offset, self.aborted.add)",
+                    "self.producer_states.advance_to(end_offset)",
                 ),
             ),
         ),

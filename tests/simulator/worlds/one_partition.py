@@ -112,9 +112,7 @@ class Broker:
             log_config_of=lambda _: CONFIG,
             file_system=self.disk,
         )
-        self.manager.logs.high_watermark_of = lambda _: (
-            Offset(0) if self.running is None else self.running.high_watermark
-        )
+        self.manager.logs.attach_replicas(lambda _: Offset(0) if self.running is None else self.running.high_watermark)
         self.conflicts = InlineConflicts()
         self.active_brokers: dict[BrokerId, BrokerEpoch] = {}
         self.proposals: list[tuple[LeaderReplica, IsrProposal]] = []
@@ -155,6 +153,9 @@ class Broker:
 
     def flush_first(self, *_: object) -> None:
         """Does nothing: `flush` steps come anyway."""
+
+    def damage_found(self, *_: object) -> None:
+        """Does nothing: this world has no repairs."""
 
     def records(self) -> list[Record]:
         """All records that its log shows. :raises Violation: the log has gaps."""

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
+from harness.log_listeners import listen
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
@@ -238,7 +239,7 @@ def test_a_failed_sync_fails_the_log(disk: FakeFileSystem, log: PartitionLog) ->
 def test_flush_messages_asks_for_a_flush(disk: FakeFileSystem) -> None:
     log = new_log(disk, LogConfig(flush_messages=3))
     wanted: list[int] = []
-    log.on_flush_wanted = lambda each: wanted.append(each.log_end_offset)
+    listen(log, flush_wanted=lambda each: wanted.append(each.log_end_offset))
     append(log, b"1", b"2")
     assert not wanted and not log.flush_due
     append(log, b"3")
@@ -252,7 +253,7 @@ def test_flush_messages_asks_for_a_flush(disk: FakeFileSystem) -> None:
 def test_a_roll_asks_for_the_old_segment_to_be_flushed(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     wanted: list[int] = []
-    log.on_flush_wanted = lambda each: wanted.append(each.log_end_offset)
+    listen(log, flush_wanted=lambda each: wanted.append(each.log_end_offset))
     while log.segment_count == 1:
         append(log, b"x" * 20)
     assert wanted and log.flush_due

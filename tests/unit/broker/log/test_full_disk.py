@@ -10,6 +10,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
+from harness.log_listeners import listen
 from klamm.broker.log.checkpoints import read_epochs
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_retention import delete_expired_segments
@@ -77,13 +78,13 @@ def test_a_truncation_that_finds_no_space_for_the_recovery_point_changes_nothing
     asyncio.run(log.flush())
     before = content(log, 5)
     log.advance_log_start_to(Offset(5))
-    log.lower_checkpoints = full
+    listen(log, lower_checkpoints=full)
     with pytest.raises(KafkaStorageError):
         log.truncate_to(Offset(3))
     assert (log.failure, log.log_start_offset, log.log_end_offset, content(log, 5)) == (None, 5, 10, before)
     assert (log.recovery_point, log.flusher.truncation_pending) == (10, False)
     checkpoints: list[int] = []
-    log.lower_checkpoints = lambda log: checkpoints.append(log.recovery_point)
+    listen(log, lower_checkpoints=lambda log: checkpoints.append(log.recovery_point))
     log.truncate_to(Offset(3))
     assert (checkpoints, log.log_end_offset) == ([3], 3)  # the disk's recovery point still covers all ten records
 
@@ -97,17 +98,17 @@ def test_a_log_that_starts_over_frees_the_space_to_record_it(log: PartitionLog) 
         if sizes[-1]:
             full(log)
 
-    log.lower_checkpoints = full_at_first
+    listen(log, lower_checkpoints=full_at_first)
     log.truncate_fully_and_start_at(Offset(0))
     assert len(sizes) == 2 and log.failure is None
 
     append(log, b"new")
-    log.lower_checkpoints = full
+    listen(log, lower_checkpoints=full)
     for _ in range(2):
         with pytest.raises(KafkaStorageError):
             log.truncate_fully_and_start_at(Offset(0))
     assert log.failure is not None
-    log.lower_checkpoints = full_at_first
+    listen(log, lower_checkpoints=full_at_first)
     log.truncate_fully_and_start_at(Offset(0))
     assert log.failure is None
 
@@ -115,12 +116,12 @@ def test_a_log_that_starts_over_frees_the_space_to_record_it(log: PartitionLog) 
 def test_what_was_cleaned_is_taken_back_at_each_try(log: PartitionLog) -> None:
     """Otherwise a restart would count the records that are copied next as cleaned."""
     log.compaction.cleaned_to = Offset(9)
-    log.checkpoint_now = full
+    listen(log, write_checkpoints=full)
     for _ in range(2):
         with pytest.raises(KafkaStorageError):
             log.truncate_fully_and_start_at(Offset(0))
     checkpoints: list[int] = []
-    log.checkpoint_now = lambda log: checkpoints.append(log.compaction.cleaned_to)
+    listen(log, write_checkpoints=lambda log: checkpoints.append(log.compaction.cleaned_to))
     for _ in range(2):
         log.truncate_fully_and_start_at(Offset(0))
     assert checkpoints == [0]
@@ -128,11 +129,11 @@ def test_what_was_cleaned_is_taken_back_at_each_try(log: PartitionLog) -> None:
 
 def test_a_log_start_that_found_no_space_is_written_when_it_is_tried_again(log: PartitionLog) -> None:
     """Otherwise a process that is killed would show deleted records again (rule 2)."""
-    log.checkpoint_now = full
+    listen(log, write_checkpoints=full)
     with pytest.raises(KafkaStorageError):
         log.advance_log_start_to(Offset(3), at_once=True)
     checkpoints: list[int] = []
-    log.checkpoint_now = lambda log: checkpoints.append(log.log_start_offset)
+    listen(log, write_checkpoints=lambda log: checkpoints.append(log.log_start_offset))
     for _ in range(2):
         assert not log.advance_log_start_to(Offset(3), at_once=True)
     assert checkpoints == [3]
@@ -255,7 +256,7 @@ def test_records_can_be_deleted_on_a_full_disk_but_not_at_once_for_good(
     disk.capacity = disk.used
     assert log.advance_log_start_to(Offset(5))
     assert (log.log_start_offset, log.epoch_cache.entries[0]) == (5, (1, 5))
-    log.checkpoint_now = full
+    listen(log, write_checkpoints=full)
     with pytest.raises(KafkaStorageError):
         log.advance_log_start_to(Offset(9), at_once=True)
 

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 from harness.journaling_file_system import JournalingFileSystem
 from harness.log_builder import DIRECTORY, NOW_MS, content, new_log, offsets, reopened
+from harness.log_listeners import listen
 from harness.record_batches import record_batch
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -50,7 +51,7 @@ class LogMachine(RuleBasedStateMachine):
     def _open(self, *, clean: bool = False) -> None:
         point, start = self.checkpoint
         self.log = reopened(self.disk, CONFIG, clean=clean, recovery_point=point, log_start_offset=start)
-        self.log.checkpoint_now = self.log.lower_checkpoints = self._write_checkpoint
+        listen(self.log, write_checkpoints=self._write_checkpoint, lower_checkpoints=self._write_checkpoint)
 
     def _write_checkpoint(self, log: PartitionLog) -> None:
         self.checkpoint = (log.recovery_point, log.log_start_offset)

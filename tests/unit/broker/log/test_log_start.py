@@ -11,6 +11,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
+from harness.log_listeners import play_role
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.state_file import STATE_FILE, read_state
@@ -120,7 +121,7 @@ def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can
 @pytest.mark.rules("36")
 def test_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
     log = filled(FakeFileSystem())
-    log.applies_retention = False
+    play_role(log, is_leader=False)
     assert delete_expired_segments(log, NOW_MS, log.log_end_offset) == 0
     log.advance_log_start_to(Offset(9))
     assert (delete_expired_segments(log, NOW_MS, log.log_end_offset), log.log_start_offset) == (2, 9)

@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 from harness.compaction_story import Story, told
 from harness.keyed_logs import CleanedDisk, append_keyed
+from harness.log_listeners import Overriding, play_role
 from harness.three_replicas import cut_off, led, partition, replica
 from klamm.broker.log.compaction.progress import NO_LIMIT
 from klamm.broker.log.errors import LogCorruptError
@@ -148,7 +149,8 @@ async def with_one_behind(story: Story, number: int) -> None:
     """All have the whole log. The others have removed the ending, as if this replica had once been compacted too."""
     await story.begin()
     for each in {1, 2, 3} - {number}:
-        partition(story.cluster, each).log.compaction.removable_below = lambda: NO_LIMIT
+        replica = partition(story.cluster, each)
+        replica.log.attach_role(Overriding(replica, removable_below=lambda: NO_LIMIT))
     partition(story.cluster, number).log.compaction.uncleanable = "not yet"
     for index in range(12):
         story.write(b"kept-%d" % index, b"value")
@@ -197,7 +199,7 @@ def test_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it_began()
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", None))
     answers = iter([0, 1, 0, 1, 1])  # asked when a compaction begins, and before it removes anything
-    disk.log.compaction.removable_below = lambda: next(answers)
+    play_role(disk.log, removable_below=lambda: next(answers))
     for expected in (True, False, True):
         for index in range(20):
             append_keyed(disk.log, (b"other", b"%d" % index * 20))

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, SMALL, append, content, new_log, offsets, reopened
+from harness.log_listeners import listen
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
@@ -120,7 +121,7 @@ def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_
     flushed, intact = log.log_end_offset, content(log)
     append(log, b"not flushed", epoch=9)
     checkpoints: list[tuple[int, bytes]] = []
-    log.lower_checkpoints = lambda log: checkpoints.append((log.recovery_point, content(log)[: len(intact)]))
+    listen(log, lower_checkpoints=lambda log: checkpoints.append((log.recovery_point, content(log)[: len(intact)])))
     log.truncate_to(flushed)
     assert not checkpoints
     log.truncate_to(Offset(3))

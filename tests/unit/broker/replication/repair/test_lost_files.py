@@ -10,6 +10,7 @@ from contextlib import suppress
 import pytest
 from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
+from harness.log_listeners import Overriding
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
@@ -117,7 +118,7 @@ def test_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
 def test_a_stop_leaves_a_lost_segment_to_the_next_start() -> None:
     async def test(replicas: Replicas) -> None:
         log, broker = replicas[2].log, replicas.world.brokers[BrokerId(2)]
-        log.on_flush_wanted = None
+        log.join_directory(Overriding(broker.log_manager, flush_wanted=lambda _: None), log.disk)
         log.roll(replicas.world.now_ms)
         assert await replicas.produce() is ErrorCode.NONE
         lose(replicas, FIRST)

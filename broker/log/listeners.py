@@ -1,0 +1,61 @@
+"""What an open log needs from its log directory, and from the replica that it belongs to.
+
+A log has at most one listener of each kind. It has neither while it is loaded, and no role until the metadata assign
+its partition to this broker.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from .partition_log import PartitionLog
+
+
+class DirectoryListener(Protocol):
+    """The log directory that holds a log; see `PartitionLog.join_directory`."""
+
+    def write_checkpoints(self, log: PartitionLog) -> None:
+        """Writes the directory's checkpoints at once. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+
+    def lower_checkpoints(self, log: PartitionLog) -> None:
+        """Lowers the recovery point and the log start on disk to those of the log, if they are past them. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+
+    def flush_wanted(self, log: PartitionLog) -> None:
+        """Starts a flush in the background, because `flush_due` may have become true."""
+
+    def log_failed(self, log: PartitionLog) -> None:
+        """Handles the failure of a log. It is called in the middle of the operation that has failed."""
+
+
+class RoleListener(Protocol):
+    """The replica that leads or follows with a log; see `PartitionLog.attach_role`."""
+
+    @property
+    def is_leader(self) -> bool:
+        """True while the replica leads. Only then retention moves the log start (rule 36)."""
+
+    @property
+    def is_being_repaired(self) -> bool:
+        """True until a repair of the log has done its last write."""
+
+    def removable_below(self) -> int:
+        """Returns the offset up to which all replicas are known to be compacted (rule 41)."""
+
+    def log_flushed(self) -> None:
+        """Signals that `owes_flush` may have ended."""
+
+    def retention_applied(self) -> None:
+        """Signals that retention has moved the log start."""
+
+    def log_compacted(self, withheld_below: int) -> None:
+        """Signals the end of a compaction. It had to keep records below this offset for other replicas; 0 if none."""
+
+    def damage_found(self) -> None:
+        """Signals that the log has new damage."""
