@@ -1,4 +1,4 @@
-"""Each public function, method and constructor documents exactly the parameters that it has.
+"""Each public function, method and constructor of the SDK, the tables and the test kit documents its parameters.
 
 A parameter is documented by a `:param` line. A docstring can also refer to another function that has that line, with
 the word "like" or "as" before its name: "Returns the committed offset, like `Consumer.committed`."
@@ -21,9 +21,7 @@ Function = Callable[..., Any]
 
 PARAMETER = re.compile(r"^:param (\w+): +\S", re.MULTILINE)
 CROSS_REFERENCE = re.compile(r"\b(?:like|as)\s+`([\w.]+)`")
-LEFT_OUT: dict[str, list[str]] = {
-    path: left_out for page in REFERENCE["API_PAGES"] for path, left_out in REFERENCE["names_on"](page).items()
-}
+LEFT_OUT: dict[str, list[str]] = REFERENCE["documented"]()
 """Each public class or function, with its members that are not for users."""
 
 
