@@ -4,8 +4,8 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 
 .PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
-.PHONY: test test-all check simulate chaos disasters bench proto docs site wheels clean
-.PHONY: check-types check-style check-layers check-platforms check-proto
+.PHONY: test test-all check simulate chaos disasters bench proto messages docs site wheels clean
+.PHONY: check-types check-style check-layers check-platforms check-proto check-messages
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
 export PYTHONDONTWRITEBYTECODE =
@@ -106,7 +106,7 @@ wheels: $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the
 	$(if $(filter-out 0,$(LOCAL)),scripts/build-local-wheel $(WHEEL_TOOLS),$(WHEEL_TOOLS)/bin/python -m cibuildwheel --output-dir dist dist/*.tar.gz)
 	@ls dist
 
-check: check-types check-style check-layers check-platforms check-proto  ## check types, style, layers and the generated gRPC code
+check: check-types check-style check-layers check-platforms check-proto check-messages  ## check types, style, layers and the generated code
 
 check-types: dev
 	$(BIN)/mypy
@@ -129,6 +129,9 @@ check-proto: dev
 	  rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR) || exit 1; \
 	  test "$$(cat $(GENERATOR)/klamm/proto/*_pb2*.py* | cksum)" = "$$(cat proto/*_pb2*.py* | cksum)" || \
 	  { echo "The generated code in proto/ is out of date. Run: make proto"; exit 1; }; fi
+
+check-messages: dev
+	$(BIN)/python scripts/write_kafka_messages.py --check
 
 simulate: dev  ## run all simulated worlds with faults, for SEEDS=1000 seeds from FIRST=0; SEED=17 or SEED=17 WORLD=share prints the events of one; DAMAGE=all damages files in every run
 	PYTHONPATH=tests $(BIN)/python -m simulator $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --first $(or $(FIRST),0)) $(if $(DAMAGE),--damage $(DAMAGE)) $(if $(WORLD),--world $(WORLD))
@@ -170,6 +173,9 @@ proto: dev $(GENERATOR)/.made  ## generate the gRPC code again
 	  --python_out=../$(PROTO_OUT) --mypy_out=quiet:../$(PROTO_OUT) klamm/proto/*.proto
 	cd .types && $(PROTOC) --plugin=../$(BIN)/protoc-gen-mypy_grpc \
 	  --grpc_python_out=../$(PROTO_OUT) --mypy_grpc_out=quiet:../$(PROTO_OUT) $$(grep -l '^service ' klamm/proto/*.proto)
+
+messages: dev  ## generate the typed classes of Kafka's messages again
+	$(BIN)/python scripts/write_kafka_messages.py
 
 $(VENV)/.docs: pyproject.toml | $(BIN)/python
 	@echo "Installing the tools that build the site"

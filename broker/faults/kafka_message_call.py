@@ -13,10 +13,21 @@ from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto.errors import ErrorCode
 from ..kafka.decoder import decode
-from ..kafka.messages import class_name
+from ..kafka.messages import response_class
 from ..kafka.route import Route, encoded_response
 from ..kafka.throttling import with_throttle_time
-from .kafka_tree import Part, TopicNames, empty_response, has_parts, merged, only, topic_name, walk, with_error
+from .kafka_tree import (
+    Part,
+    TopicNames,
+    empty_response,
+    has_parts,
+    merged,
+    only,
+    sent_value,
+    topic_name,
+    walk,
+    with_error,
+)
 
 _DESCRIBES_TOPICS: Final = frozenset({"metadata", "describe_topic_partitions"})
 """Their errors are always about a topic, and their responses are of no use without the rest."""
@@ -53,7 +64,7 @@ class MessageCall:
         self._request = request
         self._handle = handle
         self._names = topic_names
-        self._kind = getattr(route.schema, class_name(self._api, "Response"))
+        self._kind = response_class(self._api, route.version)
         self._parts = list(walk(request, topic_names))
 
     @property
@@ -67,7 +78,7 @@ class MessageCall:
         arguments: dict[str, Any] = {}
         for part in reversed([part for part in self._parts if part.topic is None]):
             arguments |= {
-                to: value for name, to in _FIELDS.items() if (value := getattr(part.entity, name, None)) is not None
+                to: value for name, to in _FIELDS.items() if (value := sent_value(part.entity, name)) is not None
             }
         for name, to in _LISTED.items():
             if isinstance(first := next(iter(getattr(request, name, ())), None), str):

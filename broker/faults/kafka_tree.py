@@ -98,6 +98,11 @@ def only(request: Any, names: TopicNames, selects: Selects, topic: str | None = 
     return dataclasses.replace(request, **lists) if any(lists.values()) else None
 
 
+def sent_value(entity: Any, field: str) -> Any:
+    """Returns a field of a request's node, or None if its version lacks the field and has only inherited a default."""
+    return getattr(entity, field) if field in getattr(entity, "__dataclass_fields__", ()) else None
+
+
 def has_parts(kind: Any) -> bool:
     """Returns True if a response of this class lists parts that have errors of their own."""
     return bool(_shape(kind).lists)

@@ -9,9 +9,9 @@ Clients name their software in ApiVersions (KIP-511).
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from .messages import get
+from .typed.api_versions import ApiVersionsRequest
 
 
 class ClientLibrary(Enum):
@@ -21,18 +21,17 @@ class ClientLibrary(Enum):
     OTHER = auto()
 
 
-def library_of(request: Any) -> ClientLibrary:
+def library_of(request: ApiVersionsRequest) -> ClientLibrary:
     """Returns the library that has sent this request of ApiVersions."""
-    name = get(request, "client_software_name", "")
-    if name.startswith("confluent-kafka-") or "rdkafka" in name + get(request, "client_software_version", ""):
+    name = request.client_software_name
+    if name.startswith("confluent-kafka-") or "rdkafka" in name + request.client_software_version:
         return ClientLibrary.LIBRDKAFKA
     return ClientLibrary.OTHER
 
 
-def software_of(request: Any) -> str:
+def software_of(request: ApiVersionsRequest) -> str:
     """Returns the name and version of the software in this request of ApiVersions; "" if it has none."""
-    name, version = get(request, "client_software_name", ""), get(request, "client_software_version", "")
-    software = f"{name[:60]} {version[:60]}".strip()
+    software = f"{request.client_software_name[:60]} {request.client_software_version[:60]}".strip()
     return software if software.isascii() and software.isprintable() else ""
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import cached_property
 from secrets import randbelow
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ...cluster.image import MetadataImage
 from ...cluster.process.monitoring.metrics import Histogram
@@ -98,7 +98,6 @@ class RequestContext(ClientView):
     api_version: int
     client_id: str
     client_host: str  # "/127.0.0.1", as Kafka writes it
-    schema: Any  # kio's module of the response in this version: `context.schema.HeartbeatResponse`
     connection_id: int = 0  # distinct for each connection of this process
     connection_opened_ms: int = 0  # monotonic
     listener: str = KAFKA_LISTENER  # its name: clients are told the addresses that brokers have under it

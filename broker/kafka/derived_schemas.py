@@ -1,14 +1,16 @@
 """The versions of Kafka's messages that kio lacks, each described by how it differs from a version that kio has.
 
 kio has the versions of Apache Kafka 4.3. Missing are those that Kafka 4.4 has added, and the old ones that Kafka 4.0
-has removed (KIP-896). Their classes are made in kio's form, so handlers, the decoder and the encoder treat them alike.
+has removed (KIP-896). Their classes are made in kio's form, so the decoder and the encoder treat them alike.
+
+The classes of requests are made here in every version, because they also inherit from the classes in `typed/`.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
-from types import ModuleType, UnionType
+from collections.abc import Callable, Mapping
+from types import ModuleType, NoneType
 from typing import Any, Final, NamedTuple, get_args, get_origin
 from uuid import UUID
 
@@ -125,13 +127,16 @@ _TYPES: Final = {"bool": bool, "string": str, "uuid": UUID}
 _NUMBERS: Final = {"int8": "i8", "int32": "i32", "int64": "i64"}
 
 
-def derived_schema(name: str, version: int, side: str, class_name: str) -> ModuleType:
-    """Returns a module like kio's for a version in `DERIVED`.
+def derived_schema(
+    name: str, version: int, side: str, class_name: str, base_of: Callable[[str], type] | None = None
+) -> ModuleType:
+    """Returns a module like kio's. A version that is not in `DERIVED` has the same fields as in kio.
 
     :param side: "request" or "response"
     :param class_name: that of the whole message; its parts keep their names
+    :param base_of: returns the base class for the class with this name
     """
-    derived = DERIVED[name, version]
+    derived = DERIVED.get((name, version), _Derived(version))
     source = import_kio(f"kio.schema.{derived.api or name}.v{derived.like}.{side}")
     module = ModuleType(f"{__name__}.{name}.v{version}.{side}")
     parts: dict[type, type] = {}
@@ -139,9 +144,11 @@ def derived_schema(name: str, version: int, side: str, class_name: str) -> Modul
     kinds = [kind for kind in vars(source).values() if getattr(kind, "__module__", None) == source.__name__]
     for kind in kinds:
         flexible = kind.__flexible__ if derived.flexible is None else derived.flexible
+        derived_name = class_name if kind is kinds[-1] else kind.__name__
         derived_class = parts[kind] = dataclasses.make_dataclass(
-            class_name if kind is kinds[-1] else kind.__name__,
+            derived_name,
             _fields(kind, getattr(derived, side), parts),
+            bases=() if base_of is None else (base_of(derived_name),),
             namespace={"__flexible__": flexible},
             frozen=True,
             slots=True,
@@ -167,7 +174,7 @@ def _with_parts(hint: Any, parts: Mapping[type, type]) -> Any:
     arguments = get_args(hint)
     if get_origin(hint) is tuple:
         return tuple[_with_parts(arguments[0], parts), ...]  # type: ignore[misc]
-    if get_origin(hint) is UnionType:
+    if NoneType in arguments:
         return _with_parts(arguments[0], parts) | None
     return parts.get(hint, hint)
 

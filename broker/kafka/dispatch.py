@@ -245,7 +245,6 @@ class Dispatcher:
             route.version,
             client_id,
             self._client_host,
-            route.schema,
             self._connection_id,
             self.opened_ms,
             self._listener_name,

@@ -1,57 +1,81 @@
-"""Kafka's messages as kio defines them. Each version of a message is imported when it is first used.
+"""Connects the typed messages in `typed/`, which handlers use, with the layout of each version on the wire.
 
-Importing all of kio's schemas would take a second and megabytes of memory; a client uses about twenty of them. The
-versions that kio lacks are in `derived_schemas.py`.
+The layouts are kio's classes, and `derived_schemas.py` adds the versions that kio lacks. A decoded request has the
+fields of its version, and inherits the defaults of all others from its typed class. A typed response has the fields of
+all versions, and the encoder of a version reads only those that it needs.
+
+Each version is imported when it is first used. Importing all of them would take a second and megabytes of memory, and
+a client uses about twenty.
 """
 
 from __future__ import annotations
 
-import dataclasses
+import importlib
 from collections.abc import Callable
 from datetime import timedelta
 from functools import cache, partial
 from types import ModuleType
 from typing import Any, Final
 
-from .decoder import Assign, decode
+from .decoder import decode
 from .derived_schemas import DERIVED, derived_schema
 from .encoder import Encode, entity_encoder
 from .kio_import import import_kio
+from .table import APIS
 
 NO_THROTTLE: Final = timedelta(0)
 """The throttle_time that handlers write. `throttling.py` replaces it if the client has exceeded a quota."""
 
-_NO_DEFAULT: Final[object] = dataclasses.MISSING
-_new: Final[Callable[[type], object]] = object.__new__
+TYPED_APIS: Final = {api.name: api for api in APIS.values() if not api.by_hand}
+"""The APIs that have a module in `typed/`, by name."""
 
 
 @cache
 def request_schema(name: str, version: int) -> ModuleType:
-    """Returns kio's module for a request, such as ("list_offsets", 7)."""
-    return _schema(name, version, "request")
+    """Returns the module with the classes of a request in one version, such as ("list_offsets", 7)."""
+    if name not in TYPED_APIS:
+        return import_kio(f"kio.schema.{name}.v{version}.request")
+    typed = importlib.import_module(f".typed.{name}", __package__)
+
+    def base_of(part_name: str) -> type:
+        base: type = getattr(typed, typed_request_name(part_name))
+        return base
+
+    return derived_schema(name, version, "request", class_name(name, "Request"), base_of)
 
 
 @cache
 def response_schema(name: str, version: int) -> ModuleType:
-    """Returns kio's module for a response. It also has the classes of the response's nested parts."""
-    return _schema(name, version, "response")
-
-
-def _schema(name: str, version: int, side: str) -> ModuleType:
+    """Returns the module with the classes of a response in one version."""
     if (name, version) in DERIVED:
-        return derived_schema(name, version, side, class_name(name, side.capitalize()))
-    return import_kio(f"kio.schema.{name}.v{version}.{side}")
+        return derived_schema(name, version, "response", class_name(name, "Response"))
+    return import_kio(f"kio.schema.{name}.v{version}.response")
 
 
 def class_name(name: str, suffix: str) -> str:
-    """Returns the name of kio's class for an API: ("list_offsets", "Request") gives "ListOffsetsRequest"."""
+    """Returns the name of a message's class: ("list_offsets", "Request") gives "ListOffsetsRequest"."""
     return "".join(part.capitalize() for part in name.split("_")) + suffix
+
+
+def typed_request_name(part_name: str) -> str:
+    """Returns the name in `typed/` for a request or one of its parts.
+
+    It always contains "Request", because Kafka gives some parts of a request and of its response the same name.
+    """
+    return part_name if "Request" in part_name else f"Request{part_name}"
 
 
 @cache
 def request_class(name: str, version: int) -> type:
-    """Returns kio's class for a request."""
+    """Returns the class of a request in one version."""
     kind: type = getattr(request_schema(name, version), class_name(name, "Request"))
+    return kind
+
+
+@cache
+def response_class(name: str, version: int) -> type:
+    """Returns the class of a response in one version."""
+    kind: type = getattr(response_schema(name, version), class_name(name, "Response"))
     return kind
 
 
@@ -61,38 +85,21 @@ def request_reader(name: str, version: int) -> Callable[..., tuple[Any, int]]:
     return partial(decode, request_class(name, version))
 
 
-@cache
 def response_writer(name: str, version: int) -> Encode:
     """Returns the function that encodes one kind of response."""
-    return entity_encoder(getattr(response_schema(name, version), class_name(name, "Response")))
+    return entity_encoder(response_class(name, version))
 
 
-def encoded(part: Any) -> bytes:
-    """Encodes one part of a response. Long responses are written part by part, so that other requests need not wait."""
-    return entity_encoder(part.__class__)(part)
+def encoded(part: object, version: int) -> bytes:
+    """Encodes a typed response, or one of its parts, in this version of its API.
+
+    Long responses are written part by part, so that other requests need not wait.
+    """
+    kind: Any = type(part)
+    return _part_encoder(kind, version)(part)
 
 
 @cache
-def _slots(kind: Any) -> list[tuple[str, Assign, Any]]:
-    """Returns the name, the setter and the default of each field."""
-    return [(field.name, getattr(kind, field.name).__set__, field.default) for field in dataclasses.fields(kind)]
-
-
-def make(kind: type, /, **values: Any) -> Any:
-    """Makes a message of kio's class `kind` from those `values` that its version has fields for.
-
-    Handlers pass the same values for every version; those without a field in this one are ignored. None is written as
-    null, so pass it only where the schema allows null.
-    """
-    message = _new(kind)
-    for name, assign, default in _slots(kind):
-        value = values.get(name, default)
-        if value is _NO_DEFAULT:
-            raise TypeError(f"{kind.__name__} needs a value for {name}")
-        assign(message, value)
-    return message
-
-
-def get(message: Any, field: str, default: Any) -> Any:
-    """Returns the value of a request's field, or `default` in versions that lack the field."""
-    return getattr(message, field, default)
+def _part_encoder(kind: Any, version: int) -> Encode:
+    name = kind.__module__.rpartition(".")[2]
+    return entity_encoder(getattr(response_schema(name, version), kind.__name__))

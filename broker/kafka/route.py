@@ -58,8 +58,7 @@ class Route:
     flexible: bool  # the request's header has tagged fields (KIP-482)
     tagged_response: bool  # the response's header has them too
     handle: Callable[..., Any]
-    schema: Any = None  # kio's module of the response; None if the handler encodes it
-    read: Callable[..., tuple[Any, int]] | None = None  # see `messages.request_reader`
+    read: Callable[..., tuple[Any, int]] | None = None  # None if the handler decodes and encodes by hand
     write: Callable[[Any], bytes] | None = None
 
 
@@ -89,7 +88,6 @@ def find_route(key: int, version: int) -> Route:
         flexible,
         tagged_response,
         handle,
-        messages.response_schema(api.name, version),
         messages.request_reader(api.name, version),
         messages.response_writer(api.name, version),
     )

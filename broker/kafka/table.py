@@ -1,7 +1,7 @@
 """The table of APIs: key, name, supported versions and handler. The ApiVersions response is made from it. Pure.
 
-Each API has a handler: the function `handle(request, context)` in the module named after the API. It takes kio's
-request and returns kio's response, or an awaitable of it. The module is imported at the API's first request.
+Each API has a handler: the function `handle(request, context)` in the module named after the API. It takes the
+request's class from `typed/`, and returns the response or an awaitable of it. It is imported at the first request.
 
 Supported are all versions that Apache Kafka 4.4 serves, and all that Kafka 4.0 has removed (KIP-896), except those of
 Produce and Fetch: they carry records in the formats 0 and 1. Where a later version is missing, its row says why.

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from ...proto.kafka_types import Buffer
 from .context import RequestContext
-from .messages import class_name, response_schema
+from .messages import response_class
 from .route import Deferred, Parts, Route, encoded_response
 
 PRODUCE_KEY: Final = 0
@@ -135,7 +135,7 @@ def _place_of_throttle_time(name: str, version: int) -> int | None:
 
     Nearly all begin with it. A few have an error before it, or end with it, as Produce does. The oldest have none.
     """
-    kind = getattr(response_schema(name, version), class_name(name, "Response"))
+    kind = response_class(name, version)
     names = [field.name for field in fields(kind) if "tag" not in field.metadata]
     if names[:1] == ["throttle_time"]:
         return 0

@@ -23,6 +23,7 @@ from klamm.broker.dynamic_config import with_settings
 from klamm.broker.kafka import messages
 from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.kafka.context import BrokerContext, RequestContext
+from klamm.broker.kafka.encoder import entity_encoder
 from klamm.broker.kafka.table import APIS, Api
 from klamm.broker.membership.commands import AdminCommands
 from klamm.broker.membership.config_changes import ConfigChanges
@@ -149,17 +150,14 @@ class Handlers:
 
     async def ask_async(self, name: str, version: int, **values: Any) -> Any:
         """Sends a request to its handler, and returns kio's response. Both messages are encoded and decoded."""
-        context = RequestContext(
-            self.broker, self.client, version, "test", "/127.0.0.1", messages.response_schema(name, version)
-        )
+        context = RequestContext(self.broker, self.client, version, "test", "/127.0.0.1")
         context.library = self.library
         handle = importlib.import_module(f"klamm.broker.kafka.handlers.{name}").handle
         request = over_the_wire(request_of(name, version, **values))
         response = handle(request, context)
         if inspect.isawaitable(response):
             response = await response
-        kind = getattr(context.schema, messages.class_name(name, "Response"))
-        return over_the_wire(response, kind)
+        return over_the_wire(response, messages.response_class(name, version))
 
     def ask(self, name: str, version: int | None = None, **values: Any) -> Any:
         """Like `ask_async`, for tests without an event loop; by default in the newest version."""
@@ -174,18 +172,23 @@ def versions_of(name: str) -> range:
 
 
 def over_the_wire(message: Any, kind: type | None = None) -> Any:
-    """Encodes and decodes a message. Bytes count as an encoded message of this `kind`."""
+    """Encodes and decodes a message. A typed response, or bytes, need `kind`: the class of their version."""
     if isinstance(message, bytes):
         data = message
     else:
+        assert kind is None or type(message).__name__ == kind.__name__
         buffer = io.BytesIO()
-        entity_writer(type(message))(buffer, message)
+        entity_writer(kind or type(message))(buffer, message)
         data = buffer.getvalue()
-        assert kind is None or messages.encoded(message) == data
-    assert kind is None or isinstance(message, (bytes, kind))
+        assert kind is None or entity_encoder(kind)(message) == data
     decoded, size = read_message(kind or type(message), data)
     assert size == len(data)
     return decoded
+
+
+def in_version(kind: type, /, **values: Any) -> Any:
+    """Builds a message of one version's class from those `values` that it has fields for."""
+    return kind(**{field.name: values[field.name] for field in fields(kind) if field.name in values})
 
 
 def request_of(name: str, version: int, **values: Any) -> Any:

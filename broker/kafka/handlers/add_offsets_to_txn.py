@@ -9,19 +9,20 @@ Clients that know KIP-890 do not send it: the group coordinator does what is nee
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....proto.identifiers import ProducerEpoch, ProducerId
 from ...groups.offsets_topic import OFFSETS_TOPIC
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 from .shared.transaction_errors import known_error
 
 _FENCED_VERSION: Final = 2
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: AddOffsetsToTxnRequest, context: RequestContext) -> AddOffsetsToTxnResponse:
     """Adds the partition of __consumer_offsets that belongs to the group. Creates the topic if it is missing."""
     broker = context.broker
     if OFFSETS_TOPIC not in broker.image().topics:
@@ -36,6 +37,4 @@ async def handle(request: Any, context: RequestContext) -> Any:
     # client case: wake-stalled-producer
     if not error and context.library is ClientLibrary.LIBRDKAFKA:
         broker.stalled_producers.added_offsets(context.connection_id, request.transactional_id, broker.image)
-    return context.schema.AddOffsetsToTxnResponse(
-        throttle_time=NO_THROTTLE, error_code=known_error(error, context, _FENCED_VERSION)
-    )
+    return AddOffsetsToTxnResponse(throttle_time=NO_THROTTLE, error_code=known_error(error, context, _FENCED_VERSION))

@@ -12,7 +12,7 @@ Later versions are for the brokers of Apache Kafka; Klamm's brokers use gRPC ins
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
@@ -21,6 +21,15 @@ from ...groups.ask_each import ask_each
 from ...transactions.requests import AddPartitionsRequest, TransactionPartition
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.add_partitions_to_txn import (
+    AddPartitionsToTxnPartitionResult,
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopicResult,
+    RequestAddPartitionsToTxnTopic,
+    RequestAddPartitionsToTxnTransaction,
+)
 from .shared.transaction_errors import known_error
 
 TRANSACTIONS_MAX: Final = 10_000
@@ -29,9 +38,8 @@ _BATCHED_VERSION: Final = 4
 _ABORTABLE_VERSION: Final = 5
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: AddPartitionsToTxnRequest, context: RequestContext) -> AddPartitionsToTxnResponse:
     """Adds all partitions of a transaction or none."""
-    schema = context.schema
     if context.api_version < _BATCHED_VERSION:
         added = AddPartitionsRequest(
             transactional_id=request.v3_and_below_transactional_id,
@@ -41,37 +49,42 @@ async def handle(request: Any, context: RequestContext) -> Any:
             connection=context.connection,
         )
         results = _results(
-            request.v3_and_below_topics, _known(await context.transactions.add_partitions(added), context), context
+            request.v3_and_below_topics, _known(await context.transactions.add_partitions(added), context)
         )
-        return schema.AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, results_by_topic_v3_and_below=results)
+        return AddPartitionsToTxnResponse(
+            throttle_time=NO_THROTTLE,
+            error_code=ErrorCode.NONE,
+            results_by_transaction=(),
+            results_by_topic_v3_and_below=results,
+        )
 
     # From here on requests come from other nodes, which have asked for the client's permissions themselves.
     if not context.allows(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
         error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        return schema.AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, error_code=error, results_by_transaction=())
+        return AddPartitionsToTxnResponse(throttle_time=NO_THROTTLE, error_code=error, results_by_transaction=())
 
-    async def result(transaction: Any) -> Any:
+    async def result(transaction: RequestAddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult:
         added = AddPartitionsRequest(
             transactional_id=transaction.transactional_id,
-            producer_id=transaction.producer_id,
-            producer_epoch=transaction.producer_epoch,
+            producer_id=ProducerId(transaction.producer_id),
+            producer_epoch=ProducerEpoch(transaction.producer_epoch),
             partitions=_partitions(transaction.topics),
             verify_only=transaction.verify_only,
             client_version=2,
         )
         errors = await context.broker.transactions.add_partitions(added)
-        results = _results(transaction.topics, _known(errors, context, added.verify_only), context)
-        return schema.AddPartitionsToTxnResult(transactional_id=transaction.transactional_id, topic_results=results)
+        results = _results(transaction.topics, _known(errors, context, added.verify_only))
+        return AddPartitionsToTxnResult(transactional_id=transaction.transactional_id, topic_results=results)
 
     too_many = len(request.transactions) > TRANSACTIONS_MAX
-    return schema.AddPartitionsToTxnResponse(
+    return AddPartitionsToTxnResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.INVALID_REQUEST if too_many else ErrorCode.NONE,
         results_by_transaction=() if too_many else tuple(await ask_each(request.transactions, result)),
     )
 
 
-def _partitions(topics: Sequence[Any]) -> Sequence[TransactionPartition]:
+def _partitions(topics: Sequence[RequestAddPartitionsToTxnTopic]) -> Sequence[TransactionPartition]:
     return [TransactionPartition(topic.name, partition) for topic in topics for partition in topic.partitions]
 
 
@@ -83,14 +96,15 @@ def _known(errors: Sequence[ErrorCode], context: RequestContext, verify_only: bo
     return [known_error(error, context, _FENCED_VERSION) for error in errors]
 
 
-def _results(topics: Sequence[Any], errors: Sequence[ErrorCode], context: RequestContext) -> tuple[Any, ...]:
-    schema = context.schema
+def _results(
+    topics: Sequence[RequestAddPartitionsToTxnTopic], errors: Sequence[ErrorCode]
+) -> tuple[AddPartitionsToTxnTopicResult, ...]:
     left = iter(errors)
     return tuple(
-        schema.AddPartitionsToTxnTopicResult(
+        AddPartitionsToTxnTopicResult(
             name=topic.name,
             results_by_partition=tuple(
-                schema.AddPartitionsToTxnPartitionResult(partition_index=partition, partition_error_code=next(left))
+                AddPartitionsToTxnPartitionResult(partition_index=partition, partition_error_code=next(left))
                 for partition in topic.partitions
             ),
         )

@@ -7,20 +7,28 @@ Null replicas cancel a reassignment. The controllers hold the rules (`controller
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterator
 
 from ....proto.command_pb2 import AlterPartitionReassignmentsCommand, Command, ReassignablePartition
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ReassignablePartitionResponse,
+    ReassignableTopicResponse,
+)
 from .shared.fields import error_message, milliseconds
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(
+    request: AlterPartitionReassignmentsRequest, context: RequestContext
+) -> AlterPartitionReassignmentsResponse:
     """Decides each partition separately. Responds once this broker has the changes in its metadata."""
     refusal = context.commands.refusal(Command(alter_partition_reassignments=AlterPartitionReassignmentsCommand()))
     if refusal is not None:
-        return _response(request, context, ErrorCode.of(refusal.error_code), refusal.error_message, [])
+        return _response(request, ErrorCode.of(refusal.error_code), refusal.error_message, [])
     entries = [
         ReassignablePartition(
             topic=topic.name,
@@ -31,9 +39,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
         for topic in request.topics
         for partition in topic.partitions
     ]
-    may_change = get(request, "allow_replication_factor_change", True)
+    may_change = request.allow_replication_factor_change
     if not entries:
-        return _response(request, context, ErrorCode.NONE, "", [])
+        return _response(request, ErrorCode.NONE, "", [])
     command = AlterPartitionReassignmentsCommand(partitions=entries, keep_replication_factor=not may_change)
     response = await context.commands.submit(
         Command(alter_partition_reassignments=command), milliseconds(request.timeout)
@@ -42,36 +50,32 @@ async def handle(request: Any, context: RequestContext) -> Any:
         (ErrorCode.of(outcome.error_code), outcome.error_message)
         for outcome in response.alter_partition_reassignments.partitions
     ]
-    return _response(request, context, ErrorCode.of(response.error_code), response.error_message, outcomes)
+    return _response(request, ErrorCode.of(response.error_code), response.error_message, outcomes)
 
 
 def _response(
-    request: Any, context: RequestContext, error: ErrorCode, message: str, outcomes: list[tuple[ErrorCode, str]]
-) -> Any:
-    schema = context.schema
+    request: AlterPartitionReassignmentsRequest, error: ErrorCode, message: str, outcomes: list[tuple[ErrorCode, str]]
+) -> AlterPartitionReassignmentsResponse:
     remaining = iter(outcomes)
     topics = [
-        schema.ReassignableTopicResponse(
+        ReassignableTopicResponse(
             name=topic.name,
-            partitions=tuple(
-                _partition(schema, partition.partition_index, remaining) for partition in topic.partitions
-            ),
+            partitions=tuple(_partition(partition.partition_index, remaining) for partition in topic.partitions),
         )
         for topic in (request.topics if not error else ())
     ]
-    return make(
-        schema.AlterPartitionReassignmentsResponse,
+    return AlterPartitionReassignmentsResponse(
         throttle_time=NO_THROTTLE,
-        allow_replication_factor_change=get(request, "allow_replication_factor_change", True),
+        allow_replication_factor_change=request.allow_replication_factor_change,
         error_code=error,
         error_message=error_message(error, message),
         responses=tuple(topics),
     )
 
 
-def _partition(schema: Any, partition: int, remaining: Any) -> Any:
+def _partition(partition: int, remaining: Iterator[tuple[ErrorCode, str]]) -> ReassignablePartitionResponse:
     error, message = next(remaining)
-    return schema.ReassignablePartitionResponse(
+    return ReassignablePartitionResponse(
         partition_index=partition,
         error_code=error,
         error_message=error_message(error, message),

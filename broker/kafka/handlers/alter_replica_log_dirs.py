@@ -5,34 +5,37 @@ The response comes when the move has begun; DescribeLogDirs shows how far it is.
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicPartition
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.alter_replica_log_dirs import (
+    AlterReplicaLogDirPartitionResult,
+    AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+    AlterReplicaLogDirTopicResult,
+)
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: AlterReplicaLogDirsRequest, context: RequestContext) -> AlterReplicaLogDirsResponse:
     """Answers each partition separately. If one is named twice, the last directory counts."""
     allowed = context.allows(Operation.ALTER, ResourceType.CLUSTER)
     wanted: dict[str, dict[int, str]] = {}
     for directory in request.dirs:
         for topic in directory.topics:
             wanted.setdefault(topic.name, {}).update(dict.fromkeys(topic.partitions, directory.path))
-    schema = context.schema
     results = []
     time_slice = TimeSlice()
-    for topic, paths in wanted.items():
+    for name, paths in wanted.items():
         partitions = []
         for number, path in paths.items():
             error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
             if allowed:
-                context.permissions.log_change("move_to_disk_requested", topic=topic, partition=number, log_dir=path)
-                error = context.broker.log_dirs.move(TopicPartition(topic, number), path)
+                context.permissions.log_change("move_to_disk_requested", topic=name, partition=number, log_dir=path)
+                error = context.broker.log_dirs.move(TopicPartition(name, number), path)
                 await time_slice.pause()
-            partitions.append(schema.AlterReplicaLogDirPartitionResult(partition_index=number, error_code=error))
-        results.append(schema.AlterReplicaLogDirTopicResult(topic_name=topic, partitions=tuple(partitions)))
-    return schema.AlterReplicaLogDirsResponse(throttle_time=NO_THROTTLE, results=tuple(results))
+            partitions.append(AlterReplicaLogDirPartitionResult(partition_index=number, error_code=error))
+        results.append(AlterReplicaLogDirTopicResult(topic_name=name, partitions=tuple(partitions)))
+    return AlterReplicaLogDirsResponse(throttle_time=NO_THROTTLE, results=tuple(results))

@@ -5,16 +5,21 @@ The group is created if it does not exist. All records from a new start offset o
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ...groups.share.offset_requests import Outcome, PartitionReset
 from ...shares.stored_state import Snapshot
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.alter_share_group_offsets import (
+    AlterShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequestTopic,
+    AlterShareGroupOffsetsResponse,
+    AlterShareGroupOffsetsResponsePartition,
+    AlterShareGroupOffsetsResponseTopic,
+)
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: AlterShareGroupOffsetsRequest, context: RequestContext) -> AlterShareGroupOffsetsResponse:
     """Returns an error code for each partition, or one for the whole group and no partitions."""
     resets = [
         PartitionReset(topic.topic_name, partition.partition_index, Snapshot(partition.start_offset))
@@ -24,7 +29,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     result = await context.share_offsets.alter(request.group_id, resets)
     outcomes = iter(result.outcomes)
     topics = request.topics if result.error is ErrorCode.NONE else ()
-    return context.schema.AlterShareGroupOffsetsResponse(
+    return AlterShareGroupOffsetsResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=result.message or None,
@@ -32,14 +37,16 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-def _topic(asked: Any, outcomes: list[Outcome], context: RequestContext) -> Any:
+def _topic(
+    asked: AlterShareGroupOffsetsRequestTopic, outcomes: list[Outcome], context: RequestContext
+) -> AlterShareGroupOffsetsResponseTopic:
     is_changed = any(outcome.error is ErrorCode.NONE for outcome in outcomes)
     topic = context.broker.image().topics.get(asked.topic_name) if is_changed else None
-    return context.schema.AlterShareGroupOffsetsResponseTopic(
+    return AlterShareGroupOffsetsResponseTopic(
         topic_name=asked.topic_name,
         topic_id=None if topic is None else topic.topic_id,
         partitions=tuple(
-            context.schema.AlterShareGroupOffsetsResponsePartition(
+            AlterShareGroupOffsetsResponsePartition(
                 partition_index=partition.partition_index, error_code=error, error_message=message or None
             )
             for partition, (error, message) in zip(asked.partitions, outcomes, strict=True)

@@ -17,14 +17,21 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.features import KAFKA_METADATA_VERSION, METADATA_VERSION_FEATURE
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, encoded, get, make, response_schema
+from ..messages import NO_THROTTLE, encoded
 from ..table import APIS, Api
+from ..typed.api_versions import (
+    ApiVersion,
+    ApiVersionsRequest,
+    ApiVersionsResponse,
+    FinalizedFeatureKey,
+    SupportedFeatureKey,
+)
 
 API_VERSIONS_KEY: Final = 18
 FIXED_LEVELS: Final = {
@@ -45,7 +52,7 @@ _SUPPORTED_LEVELS: Final = {
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
-def handle(request: Any, context: RequestContext) -> bytes:
+def handle(request: ApiVersionsRequest, context: RequestContext) -> bytes:
     """Returns the served APIs. A response with an error lists no APIs."""
     version = context.api_version
     if version >= 3 and (error := _error(request, context)):
@@ -54,11 +61,11 @@ def handle(request: Any, context: RequestContext) -> bytes:
     return _encode_all(version, min(image.metadata_version, KAFKA_METADATA_VERSION), image.end_offset)
 
 
-def _error(request: Any, context: RequestContext) -> ErrorCode:
+def _error(request: ApiVersionsRequest, context: RequestContext) -> ErrorCode:
     """Returns INVALID_REQUEST for a malformed request, and REBOOTSTRAP_REQUIRED if it is meant for another broker."""
     software = request.client_software_name, request.client_software_version
-    cluster_id = get(request, "cluster_id", None)
-    node_id = get(request, "node_id", NONE_ID)
+    cluster_id = request.cluster_id
+    node_id = request.node_id
     if not all(map(_SOFTWARE.fullmatch, software)) or (cluster_id is None) != (node_id == NONE_ID):
         return ErrorCode.INVALID_REQUEST
     if cluster_id is not None and (cluster_id, node_id) != (
@@ -71,7 +78,7 @@ def _error(request: Any, context: RequestContext) -> ErrorCode:
 
 def encode_error(version: int, error: ErrorCode, apis: Iterable[Api] = ()) -> bytes:
     """Returns a response with an error, and with no APIs except these."""
-    return encoded(_response(version, error, apis))
+    return encoded(_response(error, apis), version)
 
 
 def unsupported_version() -> bytes:
@@ -87,46 +94,40 @@ def _encode_all(version: int, metadata_version: int, metadata_end_offset: int) -
 
     Most connections begin with this response, and encoding it takes as long as the rest of a login.
     """
-    features = _features(version, metadata_version, metadata_end_offset) if version >= 3 else {}
-    return encoded(_response(version, ErrorCode.NONE, APIS.values(), **features))
+    response = _response(ErrorCode.NONE, APIS.values())
+    response.supported_features = _supported_features(version)
+    response.finalized_features_epoch = metadata_end_offset
+    response.finalized_features = _finalized_features(metadata_version)
+    return encoded(response, version)
 
 
-def _response(version: int, error: ErrorCode, apis: Iterable[Api], **features: Any) -> Any:
-    schema = _schema(version)
-    return make(
-        schema.ApiVersionsResponse,
+def _response(error: ErrorCode, apis: Iterable[Api]) -> ApiVersionsResponse:
+    return ApiVersionsResponse(
         error_code=error,
         throttle_time=NO_THROTTLE,
         api_keys=tuple(
-            make(schema.ApiVersion, api_key=api.key, min_version=_min_version(api), max_version=api.max_version)
-            for api in apis
+            ApiVersion(api_key=api.key, min_version=_min_version(api), max_version=api.max_version) for api in apis
         ),
-        **features,
     )
-
-
-def _schema(version: int) -> Any:
-    return response_schema("api_versions", version)
 
 
 def _min_version(api: Api) -> int:
     return api.min_version if api.advertised_min_version is None else api.advertised_min_version
 
 
-def _features(version: int, metadata_version: int, metadata_end_offset: int) -> dict[str, Any]:
-    schema = _schema(version)
+def _supported_features(version: int) -> tuple[SupportedFeatureKey, ...]:
+    return tuple(
+        SupportedFeatureKey(name=name, min_version=lowest, max_version=highest)
+        for name, (lowest, highest) in sorted(_SUPPORTED_LEVELS.items())
+        # Clients that know no version above 3 treat a minimum level of 0 as an error.
+        if lowest or version >= 4
+    )
+
+
+def _finalized_features(metadata_version: int) -> tuple[FinalizedFeatureKey, ...]:
     finalized = [*FIXED_LEVELS.items(), (METADATA_VERSION_FEATURE, metadata_version)]
-    return {
-        "supported_features": tuple(
-            make(schema.SupportedFeatureKey, name=name, min_version=lowest, max_version=highest)
-            for name, (lowest, highest) in sorted(_SUPPORTED_LEVELS.items())
-            # Clients that know no version above 3 treat a minimum level of 0 as an error.
-            if lowest or version >= 4
-        ),
-        "finalized_features_epoch": metadata_end_offset,
-        "finalized_features": tuple(
-            make(schema.FinalizedFeatureKey, name=name, min_version_level=level, max_version_level=level)
-            for name, level in sorted(finalized)
-            if level  # a broker that has no metadata yet does not know metadata.version
-        ),
-    }
+    return tuple(
+        FinalizedFeatureKey(name=name, min_version_level=level, max_version_level=level)
+        for name, level in sorted(finalized)
+        if level  # a broker that has no metadata yet does not know metadata.version
+    )

@@ -8,34 +8,42 @@ topics, so it leaves out assigned partitions whose topic was deleted.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.security.acls import ResourceType
 from ....proto.errors import ErrorCode
-from ...groups.group_request import DescribedConsumer, DescribedConsumerGroup
+from ...groups.group_request import DescribedConsumer, DescribedConsumerGroup, Partitions
 from ..context import RequestContext
-from ..messages import make
+from ..typed.consumer_group_describe import (
+    Assignment,
+    ConsumerGroupDescribeRequest,
+    DescribedGroup,
+    Member,
+    TopicPartitions,
+)
 from .shared.authorized_operations import NOT_ASKED, operations_of
-from .shared.group_partitions import assignment_with_names
+from .shared.group_partitions import with_names
 from .shared.groups_response import encode_each
 
 _CLASSIC_MEMBER: Final = 0
 _CONSUMER_MEMBER: Final = 1
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: ConsumerGroupDescribeRequest, context: RequestContext) -> bytes:
     """Describes the groups in the order of the request. A group that is named twice is described once."""
     groups = await context.groups.consumer_group_describe(tuple(dict.fromkeys(request.group_ids)))
     asked = request.include_authorized_operations
-    return await encode_each(groups, lambda group: _group(group, asked, context), flexible=True)
+    return await encode_each(
+        groups, lambda group: _group(group, asked, context), version=context.api_version, flexible=True
+    )
 
 
-def _group(group: DescribedConsumerGroup, asked: bool, context: RequestContext) -> Any:
+def _group(group: DescribedConsumerGroup, asked: bool, context: RequestContext) -> DescribedGroup:
     exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
     if asked and exists:
         operations = operations_of(context.permissions, ResourceType.GROUP, group.group_id)
-    return context.schema.DescribedGroup(
+    return DescribedGroup(
         error_code=group.error,
         error_message=group.message or None,
         group_id=group.group_id,
@@ -48,9 +56,8 @@ def _group(group: DescribedConsumerGroup, asked: bool, context: RequestContext) 
     )
 
 
-def _member(member: DescribedConsumer, context: RequestContext) -> Any:
-    return make(
-        context.schema.Member,
+def _member(member: DescribedConsumer, context: RequestContext) -> Member:
+    return Member(
         member_id=member.member_id,
         instance_id=member.group_instance_id,
         rack_id=member.rack_id,
@@ -59,7 +66,15 @@ def _member(member: DescribedConsumer, context: RequestContext) -> Any:
         client_host=member.client_host,
         subscribed_topic_names=member.subscribed_topic_names,
         subscribed_topic_regex=member.subscribed_topic_regex,
-        assignment=assignment_with_names(member.assignment, context),
-        target_assignment=assignment_with_names(member.target_assignment, context),
+        assignment=_assignment(member.assignment, context),
+        target_assignment=_assignment(member.target_assignment, context),
         member_type=_CLASSIC_MEMBER if member.is_classic else _CONSUMER_MEMBER,
     )
+
+
+def _assignment(partitions: Partitions, context: RequestContext) -> Assignment:
+    topics = (
+        TopicPartitions(topic_id=topic_id, topic_name=name, partitions=numbers)
+        for topic_id, name, numbers in with_names(partitions, context.broker.image())
+    )
+    return Assignment(topic_partitions=tuple(topics))

@@ -6,23 +6,25 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.security.acls import USER_PREFIX, Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.create_delegation_token import (
+    CreateDelegationTokenRequest,
+    CreateDelegationTokenResponse,
+)
 from .shared.delegation_tokens import NO_TIME, token_error
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: CreateDelegationTokenRequest, context: RequestContext) -> CreateDelegationTokenResponse:
     """Responds with an error, and names the owner and the requester, as Kafka does."""
     requester_type, _, requester_name = context.client.principal.partition(":")
-    owner_type, owner_name = get(request, "owner_principal_type", None) or "", get(request, "owner_principal_name", "")
+    owner_type = request.owner_principal_type or ""
+    owner_name = request.owner_principal_name
     if not owner_name:
         owner_type, owner_name = requester_type, requester_name
-    return make(
-        context.schema.CreateDelegationTokenResponse,
+    return CreateDelegationTokenResponse(
         error_code=_error(request, f"{owner_type}:{owner_name}", context),
         principal_type=owner_type,
         principal_name=owner_name,
@@ -37,7 +39,7 @@ def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-def _error(request: Any, owner: str, context: RequestContext) -> ErrorCode:
+def _error(request: CreateDelegationTokenRequest, owner: str, context: RequestContext) -> ErrorCode:
     """Returns the error. Kafka's brokers check the request before its controllers say that tokens are switched off."""
     error = token_error(context.client)
     if error is ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED:

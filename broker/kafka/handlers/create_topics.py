@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
@@ -25,7 +25,13 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ..context import RequestContext
-from ..messages import encoded, get, make
+from ..messages import encoded
+from ..typed.create_topics import (
+    CreatableTopicConfigs,
+    CreatableTopicResult,
+    CreateTopicsRequest,
+    RequestCreatableTopic,
+)
 from .shared.fields import error_message, milliseconds
 
 _THROTTLE_VERSION: Final = 2
@@ -34,35 +40,34 @@ _REFUSED_VERSION: Final = 6
 FLEXIBLE: Final = 5
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: CreateTopicsRequest, context: RequestContext) -> bytes:
     """Decides each topic separately. Responds once this broker has the new topics in its metadata."""
+    version = context.api_version
     times_named = Counter(topic.name for topic in request.topics)
     results: dict[str, bytes] = {}
-    creatable: dict[str, Any] = {}
+    creatable: dict[str, RequestCreatableTopic] = {}
     for topic in request.topics:
         error = _error(topic, times_named[topic.name])
         if error is None:
             creatable[topic.name] = topic
         else:
-            results[topic.name] = encoded(_refused(context, topic.name, *error))
+            results[topic.name] = encoded(_refused(topic.name, *error), version)
     if creatable:
-        command = CreateTopicsCommand(
-            topics=map(_creatable, creatable.values()), validate_only=get(request, "validate_only", False)
-        )
+        command = CreateTopicsCommand(topics=map(_creatable, creatable.values()), validate_only=request.validate_only)
         response = await context.commands.submit(
-            Command(create_topics=command, refuses_excess=context.api_version >= _REFUSED_VERSION),
+            Command(create_topics=command, refuses_excess=version >= _REFUSED_VERSION),
             milliseconds(request.timeout),
         )
         for name in creatable if response.error_code else ():
-            refused = _refused(context, name, ErrorCode.of(response.error_code), response.error_message)
-            results[name] = encoded(refused)
+            refused = _refused(name, ErrorCode.of(response.error_code), response.error_message)
+            results[name] = encoded(refused, version)
         settings = _Settings(context)
         time_slice = TimeSlice()
         for created in response.create_topics.topics:
-            results[created.name] = encoded(_response(context, created, creatable[created.name], settings))
+            results[created.name] = encoded(_response(context, created, creatable[created.name], settings), version)
             await time_slice.pause()
-    result = WireWriter(context.api_version >= FLEXIBLE)
-    if context.api_version >= _THROTTLE_VERSION:
+    result = WireWriter(version >= FLEXIBLE)
+    if version >= _THROTTLE_VERSION:
         result.int32(0)
     result.count(len(times_named))
     result.raw(b"".join([results[name] for name in times_named]))
@@ -70,7 +75,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     return result.getvalue()
 
 
-def _error(topic: Any, times_named: int) -> tuple[ErrorCode, str] | None:
+def _error(topic: RequestCreatableTopic, times_named: int) -> tuple[ErrorCode, str] | None:
     """Returns the error that the broker finds before it asks the controllers, or None."""
     if times_named > 1:
         return ErrorCode.INVALID_REQUEST, "Duplicate topic name."
@@ -82,7 +87,7 @@ def _error(topic: Any, times_named: int) -> tuple[ErrorCode, str] | None:
     return None
 
 
-def _creatable(topic: Any) -> CreatableTopic:
+def _creatable(topic: RequestCreatableTopic) -> CreatableTopic:
     return CreatableTopic(
         name=topic.name,
         num_partitions=topic.num_partitions,
@@ -91,13 +96,17 @@ def _creatable(topic: Any) -> CreatableTopic:
             ReplicaAssignment(partition=assignment.partition_index, broker_ids=assignment.broker_ids)
             for assignment in topic.assignments
         ],
-        configs={config.name: config.value for config in topic.configs},
+        configs=_overrides(topic),
     )
 
 
-def _refused(context: RequestContext, name: str, error: ErrorCode, message: str) -> Any:
-    return make(
-        context.schema.CreatableTopicResult,
+def _overrides(topic: RequestCreatableTopic) -> dict[str, str]:
+    """Returns the topic's own settings. `_error` has refused topics with a null value."""
+    return {config.name: config.value or "" for config in topic.configs}
+
+
+def _refused(name: str, error: ErrorCode, message: str) -> CreatableTopicResult:
+    return CreatableTopicResult(
         name=name,
         topic_id=None,
         error_code=error,
@@ -111,16 +120,16 @@ class _Settings:
 
     def __init__(self, context: RequestContext) -> None:
         self._context = context
-        self._known: dict[Hashable, tuple[Any, ...]] = {}
+        self._known: dict[Hashable, tuple[CreatableTopicConfigs, ...]] = {}
 
-    def of(self, overrides: Mapping[str, str], replication_factor: int) -> tuple[Any, ...]:
+    def of(self, overrides: Mapping[str, str], replication_factor: int) -> tuple[CreatableTopicConfigs, ...]:
         """Returns the settings of a topic that has these overrides."""
         likeness = replication_factor, frozenset(overrides.items())
         settings = self._known.get(likeness)
         if settings is None:
             admin = self._context.broker.admin
             settings = self._known[likeness] = tuple(
-                self._context.schema.CreatableTopicConfigs(
+                CreatableTopicConfigs(
                     name=config.name,
                     value=config.value,
                     read_only=config.read_only,
@@ -136,22 +145,22 @@ def _may_see_settings(context: RequestContext, name: str) -> bool:
     return context.allows(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, name, audited=False)
 
 
-def _response(context: RequestContext, created: CreatedTopic, topic: Any, settings: _Settings) -> Any:
+def _response(
+    context: RequestContext, created: CreatedTopic, topic: RequestCreatableTopic, settings: _Settings
+) -> CreatableTopicResult:
     if created.error_code:
-        return _refused(context, created.name, ErrorCode.of(created.error_code), created.error_message)
-    described: dict[str, Any] = {"configs": (), "topic_config_error_code": ErrorCode.TOPIC_AUTHORIZATION_FAILED}
-    if context.api_version >= FLEXIBLE and _may_see_settings(context, created.name):
-        overrides = {config.name: config.value for config in topic.configs}
-        described = {
-            "num_partitions": created.num_partitions,
-            "replication_factor": created.replication_factor,
-            "configs": settings.of(overrides, created.replication_factor),
-        }
-    return make(
-        context.schema.CreatableTopicResult,
+        return _refused(created.name, ErrorCode.of(created.error_code), created.error_message)
+    result = CreatableTopicResult(
         name=created.name,
         topic_id=TopicId(bytes=created.topic_id),
         error_code=ErrorCode.NONE,
         error_message=None,
-        **described,
+        configs=(),
     )
+    if context.api_version >= FLEXIBLE and _may_see_settings(context, created.name):
+        result.num_partitions = created.num_partitions
+        result.replication_factor = created.replication_factor
+        result.configs = settings.of(_overrides(topic), created.replication_factor)
+    else:
+        result.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    return result

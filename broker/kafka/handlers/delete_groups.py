@@ -7,23 +7,20 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from .shared.fields import error_message
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: DeleteGroupsRequest, context: RequestContext) -> DeleteGroupsResponse:
     """Returns an error code for each group. A group that is named twice is answered once."""
     names = tuple(dict.fromkeys(request.groups_names))
     errors = await context.groups.delete_groups(names)
-    schema = context.schema
-    return make(
-        schema.DeleteGroupsResponse,
+    return DeleteGroupsResponse(
         throttle_time=NO_THROTTLE,
         results=tuple(
-            make(schema.DeletableGroupResult, group_id=name, error_code=error, error_message=error_message(error))
+            DeletableGroupResult(group_id=name, error_code=error, error_message=error_message(error))
             for name, error in zip(names, errors, strict=True)
         ),
     )

@@ -6,16 +6,20 @@ the request times out. The rules are in `record_deletion.py`.
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.identifiers import TopicPartition
 from ...replication.record_deletion import RecordDeletion
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.delete_records import (
+    DeleteRecordsPartitionResult,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+)
 from .shared.fields import milliseconds, number
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: DeleteRecordsRequest, context: RequestContext) -> DeleteRecordsResponse:
     """Answers each partition separately."""
     wanted = [
         RecordDeletion(TopicPartition(topic.name, partition.partition_index), partition.offset)
@@ -23,18 +27,17 @@ async def handle(request: Any, context: RequestContext) -> Any:
         for partition in topic.partitions
     ]
     outcomes = await context.partitions.delete_records(wanted, milliseconds(request.timeout))
-    results: dict[str, list[Any]] = {topic.name: [] for topic in request.topics}
+    results: dict[str, list[DeleteRecordsPartitionResult]] = {topic.name: [] for topic in request.topics}
     for deletion, outcome in zip(wanted, outcomes, strict=True):
         topic, partition = deletion.topic_partition
         results[topic].append(
-            context.schema.DeleteRecordsPartitionResult(
+            DeleteRecordsPartitionResult(
                 partition_index=partition, low_watermark=number(outcome.low_watermark), error_code=outcome.error
             )
         )
-    return context.schema.DeleteRecordsResponse(
+    return DeleteRecordsResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(
-            context.schema.DeleteRecordsTopicResult(name=name, partitions=tuple(partitions))
-            for name, partitions in results.items()
+            DeleteRecordsTopicResult(name=name, partitions=tuple(partitions)) for name, partitions in results.items()
         ),
     )

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.delete_share_group_offsets import (
+    DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse,
+    DeleteShareGroupOffsetsResponseTopic,
+)
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: DeleteShareGroupOffsetsRequest, context: RequestContext) -> DeleteShareGroupOffsetsResponse:
     """Returns an error code for each topic, or one for the whole group and no topics."""
     names = list(dict.fromkeys(topic.topic_name for topic in request.topics))
     result = await context.share_offsets.delete(request.group_id, names)
     topics = context.broker.image().topics
-    return context.schema.DeleteShareGroupOffsetsResponse(
+    return DeleteShareGroupOffsetsResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=result.message or None,
         responses=tuple(
-            context.schema.DeleteShareGroupOffsetsResponseTopic(
+            DeleteShareGroupOffsetsResponseTopic(
                 topic_name=name,
                 topic_id=topics[name].topic_id if error is ErrorCode.NONE and name in topics else None,
                 error_code=error,

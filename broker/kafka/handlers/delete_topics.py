@@ -12,13 +12,18 @@ The controllers hold the rules (`controller/decisions/topics.py`).
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from ....proto.command_pb2 import Command, DeleteTopicsCommand, TopicReference
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.delete_topics import (
+    DeletableTopicResult,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+)
 from .shared.fields import error_message, milliseconds, topic_id
 
 _DISABLED_VERSION: Final = 3
@@ -33,11 +38,11 @@ class _Named(NamedTuple):
     topic_id: TopicId | None
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: DeleteTopicsRequest, context: RequestContext) -> DeleteTopicsResponse:
     """Decides each topic separately. Responds once the deleted topics are gone from this broker's metadata."""
     named = _named(request, context.api_version)
     times_named = Counter(named)
-    results: dict[_Named, Any] = {}
+    results: dict[_Named, DeletableTopicResult] = {}
     deletable = []
     both_ways = _named_both_ways(context, times_named)
     for topic in times_named:
@@ -68,14 +73,13 @@ async def handle(request: Any, context: RequestContext) -> Any:
             if name is None and error_code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 name = outcome.name or (None if topic_id is None else names.get(topic_id))
             results[topic] = _response(context, _Named(name, topic_id), error_code, outcome.error_message)
-    return make(
-        context.schema.DeleteTopicsResponse,
+    return DeleteTopicsResponse(
         throttle_time=NO_THROTTLE,
         responses=tuple(results[topic] for topic in times_named if topic in results),
     )
 
 
-def _named(request: Any, version: int) -> list[_Named]:
+def _named(request: DeleteTopicsRequest, version: int) -> list[_Named]:
     if version >= 6:
         return [_Named(topic.name, topic_id(topic.topic_id)) for topic in request.topics]
     return [_Named(name, None) for name in request.topic_names]
@@ -113,11 +117,10 @@ def _reference(topic: _Named) -> TopicReference:
     return TopicReference(name=topic.name or "")
 
 
-def _response(context: RequestContext, topic: _Named, error: ErrorCode, message: str) -> Any:
+def _response(context: RequestContext, topic: _Named, error: ErrorCode, message: str) -> DeletableTopicResult:
     if error is ErrorCode.TOPIC_DELETION_DISABLED and context.api_version < _DISABLED_VERSION:
         error = ErrorCode.INVALID_REQUEST
-    return make(
-        context.schema.DeletableTopicResult,
+    return DeletableTopicResult(
         name=topic.name,
         topic_id=topic.topic_id,
         error_code=error,

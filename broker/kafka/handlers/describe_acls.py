@@ -9,38 +9,35 @@ Without an authorizer the answer is SECURITY_DISABLED, from which tools learn at
 
 from __future__ import annotations
 
-from typing import Any
-
-from ....cluster.security.acls import AccessControlEntry, AccessControlFilter, Operation, ResourceType
+from ....cluster.security.acls import AccessControlEntry, AccessControlFilter, Operation, PatternType, ResourceType
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.describe_acls import AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse
 from .shared.acls import filter_message
 from .shared.fields import error_message
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: DescribeAclsRequest, context: RequestContext) -> DescribeAclsResponse:
     """Answers from this broker's metadata."""
     if not context.broker.authorizer.enabled:
-        return _response(context, ErrorCode.SECURITY_DISABLED)
+        return _response(ErrorCode.SECURITY_DISABLED)
     if not context.allows(Operation.DESCRIBE, ResourceType.CLUSTER):
-        return _response(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return _response(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     try:
         wanted = AccessControlFilter.from_message(filter_message(request))
     except ValueError as error:
-        return _response(context, ErrorCode.INVALID_REQUEST, str(error))
-    by_resource: dict[tuple[Any, ...], list[AccessControlEntry]] = {}
+        return _response(ErrorCode.INVALID_REQUEST, str(error))
+    by_resource: dict[tuple[ResourceType, str, PatternType], list[AccessControlEntry]] = {}
     for entry in context.broker.image().access_rules.matching(wanted):
         by_resource.setdefault((entry.resource_type, entry.name, entry.pattern_type), []).append(entry)
-    schema = context.schema
     resources = tuple(
-        make(
-            schema.DescribeAclsResource,
+        DescribeAclsResource(
             resource_type=resource_type,
             resource_name=name,
             pattern_type=pattern_type,
             acls=tuple(
-                schema.AclDescription(
+                AclDescription(
                     principal=entry.principal,
                     host=entry.host,
                     operation=entry.operation,
@@ -51,10 +48,12 @@ def handle(request: Any, context: RequestContext) -> Any:
         )
         for (resource_type, name, pattern_type), entries in by_resource.items()
     )
-    return _response(context, ErrorCode.NONE, resources=resources)
+    return _response(ErrorCode.NONE, resources=resources)
 
 
-def _response(context: RequestContext, error: ErrorCode, message: str = "", resources: tuple[Any, ...] = ()) -> Any:
-    return context.schema.DescribeAclsResponse(
+def _response(
+    error: ErrorCode, message: str = "", resources: tuple[DescribeAclsResource, ...] = ()
+) -> DescribeAclsResponse:
+    return DescribeAclsResponse(
         throttle_time=NO_THROTTLE, error_code=error, error_message=error_message(error, message), resources=resources
     )

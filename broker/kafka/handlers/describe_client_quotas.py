@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from ....cluster.security.acls import Operation, ResourceType
 from ....cluster.security.quotas import CLIENT_ID, IP, USER, QuotaEntity
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.describe_client_quotas import (
+    DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+    EntityData,
+    EntryData,
+    RequestComponentData,
+    ValueData,
+)
 from .shared.fields import error_message
 
 EXACT: Final = 0
@@ -17,26 +26,25 @@ ANY: Final = 2
 _TYPES: Final = (USER, CLIENT_ID, IP)
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: DescribeClientQuotasRequest, context: RequestContext) -> DescribeClientQuotasResponse:
     """Answers from this broker's metadata."""
     if not context.allows(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER):
-        return _response(context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return _response(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     problem = _problem(request.components)
     if problem is not None:
-        return _response(context, *problem)
-    schema = context.schema
+        return _response(*problem)
     entries = tuple(
-        schema.EntryData(
-            entity=tuple(schema.EntityData(entity_type=kind, entity_name=name) for kind, name in entity),
-            values=tuple(schema.ValueData(key=key, value=limit) for key, limit in limits.items()),
+        EntryData(
+            entity=tuple(EntityData(entity_type=kind, entity_name=name) for kind, name in entity),
+            values=tuple(ValueData(key=key, value=limit) for key, limit in limits.items()),
         )
         for entity, limits in context.broker.image().quotas.items()
         if _matches(entity, request.components, strict=request.strict)
     )
-    return _response(context, ErrorCode.NONE, entries=entries)
+    return _response(ErrorCode.NONE, entries=entries)
 
 
-def _problem(components: Any) -> tuple[ErrorCode, str] | None:
+def _problem(components: Sequence[RequestComponentData]) -> tuple[ErrorCode, str] | None:
     """Returns the error of a filter that makes no sense."""
     types = [component.entity_type for component in components]
     unknown = next((kind for kind in types if kind not in _TYPES), None)
@@ -54,7 +62,7 @@ def _problem(components: Any) -> tuple[ErrorCode, str] | None:
     return None
 
 
-def _matches(entity: QuotaEntity, components: Any, *, strict: bool) -> bool:
+def _matches(entity: QuotaEntity, components: Sequence[RequestComponentData], *, strict: bool) -> bool:
     names = dict(entity)
     if strict and len(names) != len(components):
         return False
@@ -65,8 +73,8 @@ def _matches(entity: QuotaEntity, components: Any, *, strict: bool) -> bool:
     )
 
 
-def _response(context: RequestContext, error: ErrorCode, message: str = "", entries: tuple[Any, ...] = ()) -> Any:
-    return context.schema.DescribeClientQuotasResponse(
+def _response(error: ErrorCode, message: str = "", entries: tuple[EntryData, ...] = ()) -> DescribeClientQuotasResponse:
+    return DescribeClientQuotasResponse(
         throttle_time=NO_THROTTLE,
         error_code=error,
         error_message=error_message(error, message),

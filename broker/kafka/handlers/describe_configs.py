@@ -11,7 +11,7 @@ forty settings.
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.image import MetadataImage
 from ....cluster.process.time_slice import TimeSlice
@@ -20,7 +20,12 @@ from ....proto.kafka_types import NO_TAGS, WireWriter
 from ....proto.metadata_pb2 import CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_TOPIC
 from ...membership.described_config import ConfigSource, DescribedConfig
 from ..context import RequestContext
-from ..messages import encoded, get, make
+from ..messages import encoded
+from ..typed.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResourceResult,
+    DescribeConfigsSynonym,
+)
 
 FLEXIBLE: Final = 4
 RESPONSE_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -32,7 +37,7 @@ EncodedConfigs = list[tuple[str, bytes]]
 """The name of each setting, and its encoded description."""
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeConfigsRequest, context: RequestContext) -> bytes:
     """Describes the settings of each resource, as this broker sees them."""
     wanted = dict.fromkeys(
         (resource.resource_type, resource.resource_name, frozenset(resource.configuration_keys or ()))
@@ -64,7 +69,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 class _Results:
     """Makes the results of one request, all from the same image. Topics with the same settings are encoded once."""
 
-    def __init__(self, request: Any, context: RequestContext) -> None:
+    def __init__(self, request: DescribeConfigsRequest, context: RequestContext) -> None:
         self._request = request
         self._context = context
         self._image = context.broker.image()
@@ -81,7 +86,7 @@ class _Results:
             if described.error:
                 return self.refused(kind, name, described.error, described.message)
             configs = [
-                (config.name, encoded(_config(self._request, self._context, config)))
+                (config.name, encoded(_config(self._request, config), self._context.api_version))
                 for config in described.configs
                 # For the cluster-wide broker settings, Kafka returns those that were set, without defaults.
                 if kind != CONFIG_RESOURCE_BROKER or name or config.source is ConfigSource.CLUSTER
@@ -117,10 +122,9 @@ def _likeness(image: MetadataImage, name: str) -> Hashable | None:
     return replication_factor, frozenset(image.topic_overrides(name).items())
 
 
-def _config(request: Any, context: RequestContext, config: DescribedConfig) -> Any:
-    synonyms = config.synonyms if get(request, "include_synonyms", False) else ()
-    return make(
-        context.schema.DescribeConfigsResourceResult,
+def _config(request: DescribeConfigsRequest, config: DescribedConfig) -> DescribeConfigsResourceResult:
+    synonyms = config.synonyms if request.include_synonyms else ()
+    return DescribeConfigsResourceResult(
         name=config.name,
         value=config.value,
         read_only=config.read_only,
@@ -128,9 +132,9 @@ def _config(request: Any, context: RequestContext, config: DescribedConfig) -> A
         config_source=config.source,
         is_sensitive=config.is_sensitive,
         synonyms=tuple(
-            context.schema.DescribeConfigsSynonym(name=synonym.name, value=synonym.value, source=synonym.source)
+            DescribeConfigsSynonym(name=synonym.name, value=synonym.value, source=synonym.source)
             for synonym in synonyms
         ),
         config_type=_TYPES.get(config.type, 0),
-        documentation=config.documentation if get(request, "include_documentation", False) else None,
+        documentation=config.documentation if request.include_documentation else None,
     )

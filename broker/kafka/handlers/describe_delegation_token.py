@@ -6,15 +6,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.describe_delegation_token import (
+    DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse,
+)
 from .shared.delegation_tokens import token_error
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: DescribeDelegationTokenRequest, context: RequestContext) -> DescribeDelegationTokenResponse:
     """Responds with an error."""
-    return context.schema.DescribeDelegationTokenResponse(
-        error_code=token_error(context.client), tokens=(), throttle_time=NO_THROTTLE
-    )
+    return DescribeDelegationTokenResponse(error_code=token_error(context.client), tokens=(), throttle_time=NO_THROTTLE)

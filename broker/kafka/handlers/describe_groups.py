@@ -9,13 +9,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.security.acls import ResourceType
 from ....proto.errors import ErrorCode
-from ...groups.group_request import DescribedGroup, GroupState
+from ...groups import group_request
+from ...groups.group_request import GroupState
 from ..context import RequestContext
-from ..messages import get, make
+from ..typed.describe_groups import DescribedGroup, DescribedGroupMember, DescribeGroupsRequest
 from .shared.authorized_operations import NOT_ASKED, operations_of
 from .shared.groups_response import encode_each
 
@@ -24,25 +25,24 @@ _FLEXIBLE: Final = 5
 _NOT_FOUND_VERSION: Final = 6
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeGroupsRequest, context: RequestContext) -> bytes:
     """Describes the groups in the order of the request. A group that is named twice is described once."""
     groups = await context.groups.describe_groups(tuple(dict.fromkeys(request.groups)))
-    asked = get(request, "include_authorized_operations", False)
+    asked = request.include_authorized_operations
     return await encode_each(
         groups,
         lambda group: _group(group, asked, context),
+        version=context.api_version,
         flexible=context.api_version >= _FLEXIBLE,
         has_throttle_time=context.api_version >= _THROTTLE_VERSION,
     )
 
 
-def _group(group: DescribedGroup, asked: bool, context: RequestContext) -> Any:
-    schema = context.schema
+def _group(group: group_request.DescribedGroup, asked: bool, context: RequestContext) -> DescribedGroup:
     error, message = _error(group, context.api_version)
     state = "" if error not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND) else group.state.value
     may_tell = asked and error is ErrorCode.NONE
-    return make(
-        schema.DescribedGroup,
+    return DescribedGroup(
         error_code=error,
         error_message=message,
         group_id=group.group_id,
@@ -50,8 +50,7 @@ def _group(group: DescribedGroup, asked: bool, context: RequestContext) -> Any:
         protocol_type=group.protocol_type,
         protocol_data=group.protocol_name,
         members=tuple(
-            make(
-                schema.DescribedGroupMember,
+            DescribedGroupMember(
                 member_id=member.member_id,
                 group_instance_id=member.group_instance_id,
                 client_id=member.client_id,
@@ -67,7 +66,7 @@ def _group(group: DescribedGroup, asked: bool, context: RequestContext) -> Any:
     )
 
 
-def _error(group: DescribedGroup, version: int) -> tuple[ErrorCode, str | None]:
+def _error(group: group_request.DescribedGroup, version: int) -> tuple[ErrorCode, str | None]:
     """Returns the error and its message. The error of a missing group depends on the version."""
     absent = group.error is ErrorCode.GROUP_ID_NOT_FOUND
     absent = absent or (group.error is ErrorCode.NONE and group.state is GroupState.DEAD)

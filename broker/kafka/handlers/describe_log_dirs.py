@@ -11,7 +11,7 @@ as a future one. The response is written log by log, because tools often ask for
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
@@ -24,13 +24,17 @@ from ...log.folder.manager import LogManager
 from ...log.partition_log import PartitionLog
 from ..context import RequestContext
 from ..messages import encoded
+from ..typed.describe_log_dirs import (
+    DescribeLogDirsPartition,
+    DescribeLogDirsRequest,
+)
 
 FLEXIBLE: Final = 2
 
 _Entry = tuple[PartitionLog, FutureLog | None]
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeLogDirsRequest, context: RequestContext) -> bytes:
     """Describes the log directories with the requested logs, or with all of them."""
     version = context.api_version
     result = WireWriter(version >= FLEXIBLE)
@@ -67,7 +71,9 @@ async def _write_directory(
     topics: dict[str, list[bytes]] = {}
     time_slice = TimeSlice()
     for log, future in sorted(logs, key=lambda entry: entry[0].topic_partition):
-        topics.setdefault(log.topic_partition.topic, []).append(encoded(_log(context, log, future)))
+        topics.setdefault(log.topic_partition.topic, []).append(
+            encoded(_log(context, log, future), context.api_version)
+        )
         await time_slice.pause()
     result.int16(ErrorCode.KAFKA_STORAGE_ERROR if directory.manager is None else ErrorCode.NONE)
     result.string(directory.path)
@@ -85,11 +91,11 @@ async def _write_directory(
     result.tags(NO_TAGS)
 
 
-def _log(context: RequestContext, log: PartitionLog, future: FutureLog | None) -> Any:
+def _log(context: RequestContext, log: PartitionLog, future: FutureLog | None) -> DescribeLogDirsPartition:
     partition = context.broker.replica_manager.partitions.get(*log.topic_partition)
     # The lag behind the high watermark that this replica knows, which is never above its own log end offset.
     lag = NONE_ID if partition is None else max(0, partition.high_watermark - log.log_end_offset)
-    return context.schema.DescribeLogDirsPartition(
+    return DescribeLogDirsPartition(
         partition_index=log.topic_partition.partition,
         partition_size=log.size_bytes if future is None else future.size_bytes,
         offset_lag=lag if future is None else future.offset_lag,

@@ -7,7 +7,7 @@ named twice is answered once.
 from __future__ import annotations
 
 import struct
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.topic_names import topic_name_error
@@ -16,13 +16,16 @@ from ....proto.identifiers import TopicPartition
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...log.producers.producer_state import ProducerEntry
 from ..context import RequestContext
+from ..typed.describe_producers import (
+    DescribeProducersRequest,
+)
 from .shared.fields import number
 
 # producer id, producer epoch, last sequence, last timestamp, coordinator epoch, start of the transaction, no tags
 _PRODUCER: Final = struct.Struct(">qiiqiqB")
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeProducersRequest, context: RequestContext) -> bytes:
     """Answers each partition separately. Any replica can answer, not only the leader."""
     wanted: dict[str, dict[int, None]] = {}
     for topic in request.topics:

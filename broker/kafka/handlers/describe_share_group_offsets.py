@@ -8,24 +8,34 @@ a group that does not exist has no offsets, and gets no error.
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ...groups.ask_each import ask_each
 from ...groups.share.offset_requests import DescribedOffsets, DescribedPartition
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic,
+)
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(
+    request: DescribeShareGroupOffsetsRequest, context: RequestContext
+) -> DescribeShareGroupOffsetsResponse:
     """Describes the groups in the order of the request. If a group is named twice, its last entry is used."""
     asked = {group.group_id: group for group in request.groups}.values()
     groups = await ask_each(asked, lambda group: _group(group, context))
-    return context.schema.DescribeShareGroupOffsetsResponse(throttle_time=NO_THROTTLE, groups=tuple(groups))
+    return DescribeShareGroupOffsetsResponse(throttle_time=NO_THROTTLE, groups=tuple(groups))
 
 
-async def _group(group: Any, context: RequestContext) -> Any:
+async def _group(
+    group: DescribeShareGroupOffsetsRequestGroup, context: RequestContext
+) -> DescribeShareGroupOffsetsResponseGroup:
     wanted = None
     if group.topics is not None:
         wanted = list(
@@ -39,7 +49,7 @@ async def _group(group: Any, context: RequestContext) -> Any:
     by_topic: dict[str, list[DescribedPartition]] = {}
     for partition in result.partitions:
         by_topic.setdefault(partition.topic, []).append(partition)
-    return context.schema.DescribeShareGroupOffsetsResponseGroup(
+    return DescribeShareGroupOffsetsResponseGroup(
         group_id=group.group_id,
         error_code=result.error,
         error_message=result.message or None,
@@ -47,18 +57,19 @@ async def _group(group: Any, context: RequestContext) -> Any:
     )
 
 
-def _topic(name: str, partitions: list[DescribedPartition], context: RequestContext) -> Any:
+def _topic(
+    name: str, partitions: list[DescribedPartition], context: RequestContext
+) -> DescribeShareGroupOffsetsResponseTopic:
     """Describes one topic.
 
     Only a topic that the group knows is shown with its id: the client may have no permission to the others.
     """
     topic = context.broker.image().topics.get(name) if any(partition.is_known for partition in partitions) else None
-    return context.schema.DescribeShareGroupOffsetsResponseTopic(
+    return DescribeShareGroupOffsetsResponseTopic(
         topic_name=name,
         topic_id=None if topic is None else topic.topic_id,
         partitions=tuple(
-            make(
-                context.schema.DescribeShareGroupOffsetsResponsePartition,
+            DescribeShareGroupOffsetsResponsePartition(
                 partition_index=partition.partition,
                 start_offset=NONE_ID
                 if (seen := partition.progress or partition.snapshot) is None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.image import MetadataImage, PartitionImage
 from ....cluster.process.time_slice import TimeSlice
@@ -19,6 +19,11 @@ from ....proto.identifiers import TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ..context import RequestContext
 from ..messages import encoded
+from ..typed.describe_topic_partitions import (
+    Cursor,
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponsePartition,
+)
 from .shared.authorized_operations import operations_of
 from .shared.topic_view import alive_brokers, leader_of, offline_replicas
 
@@ -26,7 +31,7 @@ PARTITIONS_MAX: Final = 2_000
 """The largest number of partitions on one page (Kafka's max.request.partition.size.limit)."""
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeTopicPartitionsRequest, context: RequestContext) -> bytes:
     """Responds with one page of the requested topics, or of all topics."""
     image = context.broker.image()
     cursor = request.cursor
@@ -54,8 +59,8 @@ class _Page:
     """Collects topics until `partitions_max` partitions are described. A missing topic counts as one partition."""
 
     def __init__(self, context: RequestContext, image: MetadataImage, partitions_max: int) -> None:
-        self._schema = context.schema
         self._permissions = context.permissions
+        self._version = context.api_version
         self._image = image
         self._listener = context.listener
         self._alive = alive_brokers(image, context.listener)
@@ -77,7 +82,7 @@ class _Page:
         end = min(begin + self._left, len(topic.partitions))
         partitions = []
         for partition in topic.partitions[begin:end]:
-            partitions.append(encoded(self._partition(partition)))
+            partitions.append(encoded(self._partition(partition), self._version))
             await self._time_slice.pause()
         self._add(ErrorCode.NONE, name, topic.topic_id, partitions)
         self._left -= len(partitions)
@@ -114,13 +119,13 @@ class _Page:
         else:
             name, partition = self._next
             result.int8(1)  # a cursor follows
-            result.raw(encoded(self._schema.Cursor(topic_name=name, partition_index=partition)))
+            result.raw(encoded(Cursor(topic_name=name, partition_index=partition), self._version))
         result.tags(NO_TAGS)
         return result.getvalue()
 
-    def _partition(self, partition: PartitionImage) -> Any:
+    def _partition(self, partition: PartitionImage) -> DescribeTopicPartitionsResponsePartition:
         last_known_leader = partition.last_known_leader
-        return self._schema.DescribeTopicPartitionsResponsePartition(
+        return DescribeTopicPartitionsResponsePartition(
             error_code=ErrorCode.NONE,
             partition_index=partition.partition,
             leader_id=leader_of(self._image, partition, self._listener).leader_id,

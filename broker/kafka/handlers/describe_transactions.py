@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import struct
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...transactions.requests import TransactionDescription
 from ..context import RequestContext
+from ..typed.describe_transactions import (
+    DescribeTransactionsRequest,
+)
 from .shared.fields import number
 
 _NUMBERS: Final = struct.Struct(">iqqh")  # time-out, start, producer id, producer epoch
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: DescribeTransactionsRequest, context: RequestContext) -> bytes:
     """Answers each id separately, in the order of the request. An id that is named twice is described once."""
     described = await context.transactions.describe(tuple(dict.fromkeys(request.transactional_ids)))
     result = WireWriter(flexible=True)

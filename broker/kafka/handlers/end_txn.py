@@ -11,20 +11,21 @@ A commit after the time-out of the transaction gets PRODUCER_FENCED, as in the r
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import ProducerEpoch, ProducerId
 from ...transactions.requests import EndTransactionRequest
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.end_txn import EndTxnRequest, EndTxnResponse
 from .shared.transaction_errors import known_error
 
 _FENCED_VERSION: Final = 2
 _EPOCH_BUMP_VERSION: Final = 5
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: EndTxnRequest, context: RequestContext) -> EndTxnResponse:
     """Responds when the decision is replicated; the partitions learn of it afterwards."""
     version = context.api_version
     context.broker.stalled_producers.went_on(context.connection_id)
@@ -38,8 +39,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             connection=context.connection,
         )
     )
-    return make(
-        context.schema.EndTxnResponse,
+    return EndTxnResponse(
         throttle_time=NO_THROTTLE,
         error_code=error_for_client(result.error, context),
         producer_id=result.producer_id,

@@ -5,15 +5,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.expire_delegation_token import ExpireDelegationTokenRequest, ExpireDelegationTokenResponse
 from .shared.delegation_tokens import NO_TIME, token_error
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: ExpireDelegationTokenRequest, context: RequestContext) -> ExpireDelegationTokenResponse:
     """Responds with an error."""
-    return context.schema.ExpireDelegationTokenResponse(
+    return ExpireDelegationTokenResponse(
         error_code=token_error(context.client), expiry_timestamp=NO_TIME, throttle_time=NO_THROTTLE
     )

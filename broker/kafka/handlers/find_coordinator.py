@@ -13,14 +13,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, BrokerId
 from ...groups.ask_each import ask_each
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from .shared.crashes import wait_for_failure_detection
 from .shared.topic_view import endpoint_of
 
@@ -41,21 +42,20 @@ class _Coordinator(NamedTuple):
     port: int = NONE_ID
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: FindCoordinatorRequest, context: RequestContext) -> FindCoordinatorResponse:
     """Answers each key separately. Creates __consumer_offsets or __transaction_state if it is missing."""
-    schema = context.schema
-    key_type = get(request, "key_type", _GROUP)
+    key_type = request.key_type
     await wait_for_failure_detection(context)
     if context.api_version < _BATCHED_VERSION:
         coordinator = await _find(request.key, key_type, context)
-        return make(
-            schema.FindCoordinatorResponse,
+        return FindCoordinatorResponse(
             throttle_time=NO_THROTTLE,
             error_code=coordinator.error,
             error_message=coordinator.message,
             node_id=coordinator.node_id,
             host=coordinator.host,
             port=coordinator.port,
+            coordinators=(),
         )
     keys = request.coordinator_keys
     if len(keys) > KEYS_MAX:
@@ -64,7 +64,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     else:
         all_found = await ask_each(keys, lambda key: _find(key, key_type, context))
     coordinators = tuple(
-        schema.Coordinator(
+        Coordinator(
             key=key,
             node_id=coordinator.node_id,
             host=coordinator.host,
@@ -74,7 +74,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         )
         for key, coordinator in zip(keys, all_found, strict=True)
     )
-    return make(schema.FindCoordinatorResponse, throttle_time=NO_THROTTLE, coordinators=coordinators)
+    return FindCoordinatorResponse(throttle_time=NO_THROTTLE, coordinators=coordinators)
 
 
 async def _find(key: str, key_type: int, context: RequestContext) -> _Coordinator:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Any
 from uuid import uuid4
 
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.get_telemetry_subscriptions import GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse
 from .shared.client_telemetry import (
     COMPRESSION_TYPES,
     PUSH_INTERVAL_MS,
@@ -18,11 +18,11 @@ from .shared.client_telemetry import (
 )
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: GetTelemetrySubscriptionsRequest, context: RequestContext) -> GetTelemetrySubscriptionsResponse:
     """Responds with an empty subscription, and gives the client an id if it has none."""
     known = request.client_instance_id
     client_instance_id = known if is_client_instance_id(known) else uuid4()
-    return context.schema.GetTelemetrySubscriptionsResponse(
+    return GetTelemetrySubscriptionsResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.NONE,
         client_instance_id=client_instance_id,

@@ -7,22 +7,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from ...groups.group_request import HeartbeatRequest
+from ...groups import group_request
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.heartbeat import HeartbeatRequest, HeartbeatResponse
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: HeartbeatRequest, context: RequestContext) -> HeartbeatResponse:
     """Responds at once."""
     error = context.groups.heartbeat(
-        HeartbeatRequest(
+        group_request.HeartbeatRequest(
             group_id=request.group_id,
             generation_id=request.generation_id,
             member_id=request.member_id,
-            group_instance_id=get(request, "group_instance_id", None),
+            group_instance_id=request.group_instance_id,
         )
     )
     context.note_member_errors(request.group_id, request.generation_id, [error])
-    return make(context.schema.HeartbeatResponse, throttle_time=NO_THROTTLE, error_code=error)
+    return HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=error)

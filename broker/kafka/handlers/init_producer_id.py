@@ -11,23 +11,25 @@ such a client raises its epoch on its own. With a transactional id, only the id'
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....proto.errors import ErrorCode, KafkaError
 from ....proto.identifiers import NONE_ID, ProducerEpoch, ProducerId
-from ...transactions.requests import InitProducerIdRequest, ProducerResult
+from ...transactions import requests
+from ...transactions.requests import ProducerResult
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get
+from ..messages import NO_THROTTLE
+from ..typed.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from .shared.fields import milliseconds
 from .shared.transaction_errors import known_error
 
 _FENCED_VERSION: Final = 4
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: InitProducerIdRequest, context: RequestContext) -> InitProducerIdResponse:
     """Responds with an id and an epoch, or with an error."""
-    producer_id = get(request, "producer_id", NONE_ID)
-    epoch = get(request, "producer_epoch", NONE_ID)
+    producer_id = request.producer_id
+    epoch = request.producer_epoch
     if (producer_id == NONE_ID) != (epoch == NONE_ID) or request.transactional_id == "":
         result = ProducerResult(ErrorCode.INVALID_REQUEST)
     elif request.transactional_id is None:
@@ -36,7 +38,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         if producer_id == NONE_ID:
             context.broker.stalled_producers.started(context.connection_id)
         result = await context.transactions.init_producer_id(
-            InitProducerIdRequest(
+            requests.InitProducerIdRequest(
                 transactional_id=request.transactional_id,
                 timeout_ms=milliseconds(request.transaction_timeout),
                 producer_id=None if producer_id == NONE_ID else ProducerId(producer_id),
@@ -46,7 +48,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
                 connection=context.connection,
             )
         )
-    return context.schema.InitProducerIdResponse(
+    return InitProducerIdResponse(
         throttle_time=NO_THROTTLE,
         error_code=known_error(result.error, context, _FENCED_VERSION),
         producer_id=result.producer_id,

@@ -12,11 +12,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ...groups.group_request import JoinRequest, JoinResult
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
 from .shared.fields import milliseconds
 
 _KNOWN_MEMBER_ID_VERSION = 4
@@ -24,7 +23,7 @@ _NULL_PROTOCOL_VERSION = 7
 _SKIP_ASSIGNMENT_VERSION = 9
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: JoinGroupRequest, context: RequestContext) -> JoinGroupResponse:
     """Responds when the join phase of the rebalance is complete."""
     result = await context.groups.join(_request(request, context))
     if not result.error:
@@ -32,13 +31,13 @@ async def handle(request: Any, context: RequestContext) -> Any:
     return _response(result, context)
 
 
-def _request(request: Any, context: RequestContext) -> JoinRequest:
+def _request(request: JoinGroupRequest, context: RequestContext) -> JoinRequest:
     session_timeout_ms = milliseconds(request.session_timeout)
     has_own = context.api_version >= 1
     return JoinRequest(
         group_id=request.group_id,
         member_id=request.member_id,
-        group_instance_id=get(request, "group_instance_id", None),
+        group_instance_id=request.group_instance_id,
         client_id=context.client_id,
         client_host=context.client_host,
         protocol_type=request.protocol_type,
@@ -47,15 +46,13 @@ def _request(request: Any, context: RequestContext) -> JoinRequest:
         rebalance_timeout_ms=milliseconds(request.rebalance_timeout) if has_own else session_timeout_ms,
         require_known_member_id=context.api_version >= _KNOWN_MEMBER_ID_VERSION,
         supports_skipping_assignment=context.api_version >= _SKIP_ASSIGNMENT_VERSION,
-        reason=get(request, "reason", None),
+        reason=request.reason,
     )
 
 
-def _response(result: JoinResult, context: RequestContext) -> Any:
-    schema = context.schema
+def _response(result: JoinResult, context: RequestContext) -> JoinGroupResponse:
     nothing = None if context.api_version >= _NULL_PROTOCOL_VERSION else ""
-    return make(
-        schema.JoinGroupResponse,
+    return JoinGroupResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         generation_id=result.generation_id,
@@ -65,8 +62,7 @@ def _response(result: JoinResult, context: RequestContext) -> Any:
         skip_assignment=result.skip_assignment,
         member_id=result.member_id,
         members=tuple(
-            make(
-                schema.JoinGroupResponseMember,
+            JoinGroupResponseMember(
                 member_id=member.member_id,
                 group_instance_id=member.group_instance_id,
                 metadata=member.metadata,

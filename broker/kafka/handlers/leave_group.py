@@ -8,42 +8,36 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ...groups.group_request import LeaveRequest, LeaveResult, LeavingMember
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
 
 _MANY_MEMBERS_VERSION = 3
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: LeaveGroupRequest, context: RequestContext) -> LeaveGroupResponse:
     """Responds when the members are removed."""
     if context.api_version >= _MANY_MEMBERS_VERSION:
         members = tuple(
-            LeavingMember(member.member_id, member.group_instance_id, get(member, "reason", None))
-            for member in request.members
+            LeavingMember(member.member_id, member.group_instance_id, member.reason) for member in request.members
         )
     else:
         members = (LeavingMember(request.member_id, None),)
     return _response(await context.groups.leave(LeaveRequest(request.group_id, members)), context)
 
 
-def _response(result: LeaveResult, context: RequestContext) -> Any:
-    schema = context.schema
+def _response(result: LeaveResult, context: RequestContext) -> LeaveGroupResponse:
     if context.api_version < _MANY_MEMBERS_VERSION:
         errors = [result.error, *(error for _, error in result.members)]
         first = next((error for error in errors if error is not ErrorCode.NONE), ErrorCode.NONE)
-        return make(schema.LeaveGroupResponse, throttle_time=NO_THROTTLE, error_code=first)
-    return make(
-        schema.LeaveGroupResponse,
+        return LeaveGroupResponse(throttle_time=NO_THROTTLE, error_code=first, members=())
+    return LeaveGroupResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         members=tuple(
-            schema.MemberResponse(
-                member_id=member.member_id, group_instance_id=member.group_instance_id, error_code=error
-            )
+            MemberResponse(member_id=member.member_id, group_instance_id=member.group_instance_id, error_code=error)
             for member, error in result.members
         ),
     )

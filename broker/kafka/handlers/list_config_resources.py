@@ -6,18 +6,17 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.records import CONFIG_RESOURCE_CLIENT_METRICS
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.errors import ErrorCode
 from ...membership.config_description import RESOURCE_TYPES
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, make
+from ..messages import NO_THROTTLE
+from ..typed.list_config_resources import ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse
 from .shared.topic_view import alive_brokers
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: ListConfigResourcesRequest, context: RequestContext) -> ListConfigResourcesResponse:
     """Lists the resources of the requested types, or of all types. An unknown type gets UNSUPPORTED_VERSION."""
     wanted = frozenset(
         {CONFIG_RESOURCE_CLIENT_METRICS} if context.api_version == 0 else request.resource_types or RESOURCE_TYPES
@@ -26,11 +25,11 @@ def handle(request: Any, context: RequestContext) -> Any:
     error = ErrorCode.NONE if wanted.issubset(RESOURCE_TYPES) else ErrorCode.UNSUPPORTED_VERSION
     if not context.allows(Operation.DESCRIBE_CONFIGS, ResourceType.CLUSTER):
         error = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-    return context.schema.ListConfigResourcesResponse(
+    return ListConfigResourcesResponse(
         throttle_time=NO_THROTTLE,
         error_code=error,
         config_resources=tuple(
-            make(context.schema.ConfigResource, resource_name=name, resource_type=kind)
+            ConfigResource(resource_name=name, resource_type=kind)
             for kind in RESOURCE_TYPES
             if not error and kind in wanted
             for name in context.broker.admin.configs.names(image, kind, alive_brokers(image, context.listener))

@@ -10,34 +10,35 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Any, Final
+from typing import Final
 
-from ...groups.group_request import GroupState, GroupType, ListedGroup
+from ...groups import group_request
+from ...groups.group_request import GroupState, GroupType
 from ..context import RequestContext
-from ..messages import get, make
+from ..typed.list_groups import ListedGroup, ListGroupsRequest
 from .shared.groups_response import encode_each
 
 _THROTTLE_VERSION: Final = 1
 _FLEXIBLE: Final = 3
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: ListGroupsRequest, context: RequestContext) -> bytes:
     """Lists the groups that pass the filters. An empty filter accepts all groups; one with only unknown names, none."""
-    states = _words(get(request, "states_filter", ()), GroupState)
-    types = _words(get(request, "types_filter", ()), GroupType)
+    states = _words(request.states_filter, GroupState)
+    types = _words(request.types_filter, GroupType)
     error, groups = await context.groups.list_groups(states, types)
     return await encode_each(
         groups,
-        lambda group: _group(group, context),
+        _group,
+        version=context.api_version,
         flexible=context.api_version >= _FLEXIBLE,
         has_throttle_time=context.api_version >= _THROTTLE_VERSION,
         error=error,
     )
 
 
-def _group(group: ListedGroup, context: RequestContext) -> Any:
-    return make(
-        context.schema.ListedGroup,
+def _group(group: group_request.ListedGroup) -> ListedGroup:
+    return ListedGroup(
         group_id=group.group_id,
         protocol_type=group.protocol_type,
         group_state=group.state.value,

@@ -18,9 +18,9 @@ Here they are the offset that version 1 finds, or the end if no record is that n
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
@@ -37,7 +37,14 @@ from ...replication.partition_request import (
     OffsetQuery,
 )
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.list_offsets import (
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+    RequestListOffsetsPartition,
+)
 from .shared.fields import leader_epoch, number
 
 _Find = Callable[[list[OffsetQuery]], Awaitable[list[ListOffsetOutcome]]]
@@ -56,9 +63,8 @@ _SINCE_VERSION: Final = {
 }
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: ListOffsetsRequest, context: RequestContext) -> ListOffsetsResponse:
     """Answers each partition separately. A partition that is named twice is refused."""
-    schema = context.schema
     time_slice = TimeSlice()
     version = context.api_version
     times_named: defaultdict[str, Counter[int]] = defaultdict(Counter)
@@ -70,7 +76,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
         find = partial(
             context.partitions.list_offsets,
             topic.name,
-            read_committed=get(request, "isolation_level", 0) == _READ_COMMITTED,
+            read_committed=request.isolation_level == _READ_COMMITTED,
             committed_only=request.replica_id == _CONSUMER,
             leader_only=request.replica_id != _DEBUGGING_CONSUMER,
         )
@@ -78,16 +84,18 @@ async def handle(request: Any, context: RequestContext) -> Any:
         partitions = []
         for partition, outcome in zip(topic.partitions, outcomes, strict=True):
             if version == 0:
-                partitions.append(await _old_style_response(schema, find, partition, outcome))
+                partitions.append(await _old_style_response(find, partition, outcome))
             else:
-                partitions.append(_response(schema, version, partition, outcome))
+                partitions.append(_response(version, partition, outcome))
             await time_slice.pause()
-        topics.append(schema.ListOffsetsTopicResponse(name=topic.name, partitions=tuple(partitions)))
+        topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(partitions)))
         await time_slice.pause()
-    return make(schema.ListOffsetsResponse, throttle_time=NO_THROTTLE, topics=tuple(topics))
+    return ListOffsetsResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-async def _outcomes(find: _Find, partitions: Any, times_named: Counter[int], version: int) -> list[ListOffsetOutcome]:
+async def _outcomes(
+    find: _Find, partitions: Sequence[RequestListOffsetsPartition], times_named: Counter[int], version: int
+) -> list[ListOffsetOutcome]:
     """Returns an outcome for each partition of one topic."""
     queries = []
     refused = {}
@@ -100,41 +108,42 @@ async def _outcomes(find: _Find, partitions: Any, times_named: Counter[int], ver
         elif timestamp < 0 and version < _SINCE_VERSION.get(timestamp, version + 1):
             refused[place] = ListOffsetOutcome(ErrorCode.UNSUPPORTED_VERSION)
         else:
-            epoch = leader_epoch(get(partition, "current_leader_epoch", NONE_ID))
+            epoch = leader_epoch(partition.current_leader_epoch)
             queries.append(OffsetQuery(partition.partition_index, timestamp, epoch))
     outcomes = await find(queries)
     return with_refused(outcomes, refused) if refused else outcomes
 
 
 def _response(
-    schema: Any, version: int, partition: Any, outcome: ListOffsetOutcome, offsets: tuple[int, ...] = ()
-) -> Any:
+    version: int, partition: RequestListOffsetsPartition, outcome: ListOffsetOutcome, offsets: tuple[int, ...] = ()
+) -> ListOffsetsPartitionResponse:
     error = outcome.error
     if version < 5 and error is ErrorCode.OFFSET_NOT_AVAILABLE:
         error = ErrorCode.LEADER_NOT_AVAILABLE
     has_offset = not error and outcome.offset is not None
-    return make(
-        schema.ListOffsetsPartitionResponse,
+    return ListOffsetsPartitionResponse(
         partition_index=partition.partition_index,
         error_code=error,
         old_style_offsets=offsets,
         timestamp=number(outcome.timestamp) if has_offset else NONE_ID,
-        offset=outcome.offset if has_offset else NONE_ID,
+        offset=number(outcome.offset) if has_offset else NONE_ID,
         leader_epoch=number(outcome.leader_epoch) if has_offset else NONE_ID,
     )
 
 
-async def _old_style_response(schema: Any, find: _Find, partition: Any, outcome: ListOffsetOutcome) -> Any:
+async def _old_style_response(
+    find: _Find, partition: RequestListOffsetsPartition, outcome: ListOffsetOutcome
+) -> ListOffsetsPartitionResponse:
     """Answers version 0. If the client asks for a time, `outcome` has the end of the partition."""
     if partition.timestamp >= 0 and not outcome.error:
         [by_time] = await find([OffsetQuery(partition.partition_index, partition.timestamp, None)])
         if by_time.error or by_time.offset is not None:
             outcome = by_time
     if outcome.error or outcome.offset is None or partition.max_num_offsets < 1:
-        return _response(schema, 0, partition, outcome)
+        return _response(0, partition, outcome)
     offsets = [outcome.offset]
     if partition.max_num_offsets > 1:
         [start] = await find([OffsetQuery(partition.partition_index, EARLIEST_TIMESTAMP, None)])
         if start.offset is not None and start.offset < outcome.offset:
             offsets.append(start.offset)
-    return _response(schema, 0, partition, outcome, tuple(offsets))
+    return _response(0, partition, outcome, tuple(offsets))

@@ -6,18 +6,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import NO_TAGS, WireWriter
 from ...groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex
 from ...transactions.requests import TransactionFilter, TransactionList
 from ..context import RequestContext
-from ..messages import get
+from ..typed.list_transactions import ListTransactionsRequest
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: ListTransactionsRequest, context: RequestContext) -> bytes:
     """Lists the ids that pass all filters. An empty filter accepts all of them."""
     listed = await _list(request, context)
     result = WireWriter(flexible=True)
@@ -36,9 +34,9 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     return result.getvalue()
 
 
-async def _list(request: Any, context: RequestContext) -> TransactionList:
-    duration_ms = get(request, "duration_filter", -1)
-    pattern = get(request, "transactional_id_pattern", None)
+async def _list(request: ListTransactionsRequest, context: RequestContext) -> TransactionList:
+    duration_ms = request.duration_filter
+    pattern = request.transactional_id_pattern
     try:
         return await context.transactions.list(
             TransactionFilter(

@@ -20,7 +20,6 @@ As in Apache Kafka, the request that creates a missing topic gets UNKNOWN_TOPIC_
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import Any
 
 from ....cluster.image import Endpoint, MetadataImage
 from ....cluster.process.time_slice import TimeSlice
@@ -30,15 +29,21 @@ from ....proto.identifiers import BrokerId, TopicId
 from ...groups.share.topic_aliases import resolve_alias
 from ..client_library import ClientLibrary
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.metadata import (
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    MetadataResponseBroker,
+)
 from .shared.authorized_operations import ALL, NOT_ASKED, operations_of
 from .shared.crashes import wait_for_failure_detection
 from .shared.fields import topic_id
 from .shared.metadata_encoding import EncodedTopics
-from .shared.topic_view import alive_brokers, broker_fields, controller_id, endpoint_of
+from .shared.topic_view import alive_brokers, controller_id, endpoint_of
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: MetadataRequest, context: RequestContext) -> bytes:
     """Responds with brokers and topics from this broker's current metadata image, already encoded."""
     admin = context.broker.admin
     asked = request.topics
@@ -51,7 +56,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         image = admin.image()
         visible = _visible(context, image.topics, audited=False)
         return await _response(request, context, image, sorted(visible), ())
-    if context.api_version < 12 and any(topic.name is None or get(topic, "topic_id", None) for topic in asked):
+    if context.api_version < 12 and any(topic.name is None or topic.topic_id for topic in asked):
         return _refused(request, context)
     ids = dict.fromkeys(topic_id for topic in asked if (topic_id := _id_of(topic, context)) is not None)
     if ids:
@@ -71,14 +76,14 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     visible = _visible(context, names)
     hidden = [name for name in names if name not in visible]
     names = [name for name in names if name in visible]
-    if get(request, "allow_auto_topic_creation", True):
+    if request.allow_auto_topic_creation:
         refused = await context.commands.create_missing(names, slowly=True)
         hidden += refused
         names = [name for name in names if name not in refused]
     return await _response(request, context, image, names, (), hidden)
 
 
-def _lost_leader(asked: Sequence[Any], context: RequestContext) -> BrokerId | None:
+def _lost_leader(asked: Sequence[MetadataRequestTopic], context: RequestContext) -> BrokerId | None:
     """Returns a leader of these topics that is being replaced at the moment: see `LostLeaders`."""
     lost = context.broker.lost_leaders.recent()
     if not lost:
@@ -89,16 +94,16 @@ def _lost_leader(asked: Sequence[Any], context: RequestContext) -> BrokerId | No
     return next((leader for leader in leaders if leader in lost), None)
 
 
-def _id_of(asked: Any, context: RequestContext) -> TopicId | None:
+def _id_of(asked: MetadataRequestTopic, context: RequestContext) -> TopicId | None:
     """Returns the id of a topic that a client asks for, or None if it asks by name."""
-    wanted = topic_id(get(asked, "topic_id", None))
+    wanted = topic_id(asked.topic_id)
     # client case: topic-of-alias
     if wanted is not None and context.library is ClientLibrary.LIBRDKAFKA:
         return resolve_alias(wanted, context.broker.image().topic_names)
     return wanted
 
 
-def _name_of(asked: Any, context: RequestContext) -> str:
+def _name_of(asked: MetadataRequestTopic, context: RequestContext) -> str:
     """Returns the name of a topic that a client asks for, or "" if there is no topic with this id."""
     wanted = _id_of(asked, context)
     return asked.name or "" if wanted is None else context.broker.image().topic_names.get(wanted, "")
@@ -111,7 +116,7 @@ def _visible(context: RequestContext, names: Collection[str], *, audited: bool =
 
 
 async def _response(
-    request: Any,
+    request: MetadataRequest,
     context: RequestContext,
     image: MetadataImage,
     names: Iterable[str],
@@ -123,7 +128,7 @@ async def _response(
     existing = [image.topics[name] for name in names if name in image.topics]
     topics = await encoded.topics(existing)
     permissions = context.permissions
-    if not permissions.is_free and get(request, "include_topic_authorized_operations", False):
+    if not permissions.is_free and request.include_topic_authorized_operations:
         operations = [operations_of(permissions, ResourceType.TOPIC, topic.name) for topic in existing]
         topics = list(map(encoded.with_operations, topics, operations))
     time_slice = TimeSlice()
@@ -137,31 +142,31 @@ async def _response(
     return encoded.response(_without_topics(request, context, image), topics)
 
 
-def _refused(request: Any, context: RequestContext) -> bytes:
+def _refused(request: MetadataRequest, context: RequestContext) -> bytes:
     """Refuses a request that names topics by id before version 12, which introduced that (KIP-516)."""
     image = context.broker.image()
     encoded = _encoded_topics(request, context, image)
-    topics = [encoded.refused(topic.name, topic_id(get(topic, "topic_id", None))) for topic in request.topics]
+    topics = [encoded.refused(topic.name, topic_id(topic.topic_id)) for topic in request.topics or ()]
     return encoded.response(_without_topics(request, context, image), topics)
 
 
-def _encoded_topics(request: Any, context: RequestContext, image: MetadataImage) -> EncodedTopics:
-    asked = get(request, "include_topic_authorized_operations", False)
+def _encoded_topics(request: MetadataRequest, context: RequestContext, image: MetadataImage) -> EncodedTopics:
+    asked = request.include_topic_authorized_operations
     operations = ALL[ResourceType.TOPIC] if asked else NOT_ASKED
     return context.broker.topic_descriptions.of(image, context.listener, context.api_version, operations)
 
 
-def _without_topics(request: Any, context: RequestContext, image: MetadataImage) -> Any:
-    schema = context.schema
+def _without_topics(request: MetadataRequest, context: RequestContext, image: MetadataImage) -> MetadataResponse:
     alive = _brokers_to_ask(context, image)
     # client case: crashed-broker-listed
     listed = dict(sorted({**_just_crashed(context, image), **alive}.items())) if request.topics else alive
-    asked = get(request, "include_cluster_authorized_operations", False)
-    return make(
-        schema.MetadataResponse,
+    asked = request.include_cluster_authorized_operations
+    return MetadataResponse(
         throttle_time=NO_THROTTLE,
         brokers=tuple(
-            make(schema.MetadataResponseBroker, node_id=broker_id, **broker_fields(image, broker_id, endpoint))
+            MetadataResponseBroker(
+                node_id=broker_id, host=endpoint.host, port=endpoint.port, rack=image.brokers[broker_id].rack
+            )
             for broker_id, endpoint in listed.items()
         ),
         cluster_id=image.cluster_id,

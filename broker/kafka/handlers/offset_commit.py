@@ -15,51 +15,56 @@ Kafka wrote the offsets of version 0 to ZooKeeper. Here they go to the coordinat
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation
 from ....proto.errors import ErrorCode
-from ....proto.identifiers import NONE_ID, Offset
-from ...groups.group_request import NO_GENERATION, UNKNOWN_MEMBER_ID, OffsetCommitRequest, OffsetToCommit
+from ....proto.identifiers import Offset
+from ...groups import group_request
+from ...groups.group_request import OffsetToCommit
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
 from .shared.committed_topics import topic_names
 from .shared.fields import leader_epoch, milliseconds
 
 _MEMBER_EPOCH_VERSION: Final = 9
+_TOPIC_ID_VERSION: Final = 10
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: OffsetCommitRequest, context: RequestContext) -> OffsetCommitResponse:
     """Returns an error code for each partition. If one topic is missing, the offsets of the others are committed."""
-    names = topic_names(request.topics, context.broker.image())
+    names = topic_names(request.topics, context.broker.image(), by_id=context.api_version >= _TOPIC_ID_VERSION)
     unknown = ErrorCode.UNKNOWN_TOPIC_ID
     if None in names:  # the group comes first, as for all other topics
         unknown = context.permissions.group_error(Operation.READ, request.group_id) or unknown
-    generation_id = get(request, "generation_id_or_member_epoch", NO_GENERATION)
+    generation_id = request.generation_id_or_member_epoch
     result = await context.groups.commit_offsets(
-        OffsetCommitRequest(
+        group_request.OffsetCommitRequest(
             group_id=request.group_id,
             generation_or_member_epoch=context.lost_membership.generation_of_commit(request.group_id, generation_id),
-            member_id=get(request, "member_id", UNKNOWN_MEMBER_ID),
-            group_instance_id=get(request, "group_instance_id", None),
+            member_id=request.member_id,
+            group_instance_id=request.group_instance_id,
             offsets=await _offsets(request, names, context),
             understands_member_epochs=context.api_version >= _MEMBER_EPOCH_VERSION,
         )
     )
     context.note_member_errors(request.group_id, generation_id, result.errors)
     errors = iter(result.errors)
-    schema = context.schema
-    return make(
-        schema.OffsetCommitResponse,
+    return OffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(
-            make(
-                schema.OffsetCommitResponseTopic,
-                name=get(topic, "name", None),
-                topic_id=get(topic, "topic_id", None),
+            OffsetCommitResponseTopic(
+                name=topic.name,
+                topic_id=topic.topic_id,
                 partitions=tuple(
-                    schema.OffsetCommitResponsePartition(
+                    OffsetCommitResponsePartition(
                         partition_index=partition.partition_index,
                         error_code=unknown if name is None else next(errors),
                     )
@@ -71,25 +76,25 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-async def _offsets(request: Any, names: list[str | None], context: RequestContext) -> tuple[OffsetToCommit, ...]:
-    retention = get(request, "retention_time", None)
-    retention_ms = NONE_ID if retention is None else milliseconds(retention)
+async def _offsets(
+    request: OffsetCommitRequest, names: list[str | None], context: RequestContext
+) -> tuple[OffsetToCommit, ...]:
+    retention_ms = milliseconds(request.retention_time)
     expire_timestamp_ms = None if retention_ms < 0 else context.broker.clock.wall_ms() + retention_ms
     time_slice = TimeSlice()
     offsets = []
     for topic, name in zip(request.topics, names, strict=True):
         if name is None:
             continue
-        topic_id = get(topic, "topic_id", None)
         for partition in topic.partitions:
             offsets.append(
                 OffsetToCommit(
                     topic=name,
                     partition=partition.partition_index,
                     offset=Offset(partition.committed_offset),
-                    leader_epoch=leader_epoch(get(partition, "committed_leader_epoch", NONE_ID)),
+                    leader_epoch=leader_epoch(partition.committed_leader_epoch),
                     metadata=partition.committed_metadata or "",
-                    topic_id=topic_id,
+                    topic_id=topic.topic_id,
                     expire_timestamp_ms=expire_timestamp_ms,
                 )
             )

@@ -24,17 +24,29 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby, islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from ....cluster.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicId
 from ....proto.kafka_types import NO_TAGS, ReconnectError, WireWriter
+from ...groups import group_request
 from ...groups.ask_each import ask_each
-from ...groups.group_request import CommittedOffset, OffsetFetchRequest, OffsetFetchResult
+from ...groups.group_request import CommittedOffset, OffsetFetchResult
 from ..client_library import ClientLibrary
 from ..context import RequestContext
-from ..messages import encoded, get, make
+from ..messages import encoded
+from ..typed.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics,
+    OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
+)
+from .shared.committed_topics import topic_names
 from .shared.fields import number
 
 GROUPS_MAX: Final = 10_000
@@ -47,6 +59,11 @@ _TOPIC_ID_VERSION: Final = 10
 _MOVED: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 _INVALID: Final = OffsetFetchResult(ErrorCode.INVALID_REQUEST)
 
+_Asked = OffsetFetchRequestGroup | OffsetFetchRequest
+"""What is asked of one group. Before version 8, that is the whole request."""
+_Partition = TypeVar("_Partition", OffsetFetchResponsePartitions, OffsetFetchResponsePartition)
+_AskedTopic = OffsetFetchRequestTopics | OffsetFetchRequestTopic
+
 
 class _Fetched(NamedTuple):
     """The answer for a group, and the names of its topics at the time of the request."""
@@ -55,14 +72,14 @@ class _Fetched(NamedTuple):
     names: Sequence[str | None] = ()
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: OffsetFetchRequest, context: RequestContext) -> bytes:
     """Answers each group separately.
 
     :raises ReconnectError: librdkafka has asked the wrong broker
     """
     version = context.api_version
     time_slice = TimeSlice()
-    require_stable = get(request, "require_stable", False)
+    require_stable = request.require_stable
     written = WireWriter(version >= _FLEXIBLE)
     if version >= _THROTTLE_VERSION:
         written.int32(0)
@@ -85,35 +102,36 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     return written.getvalue()
 
 
-def _by_id(groups: Iterable[Any]) -> dict[str, Any]:
+def _by_id(groups: Iterable[OffsetFetchRequestGroup]) -> dict[str, OffsetFetchRequestGroup | None]:
     """Returns each group once; None for a group with two different entries."""
-    by_id: dict[str, Any] = {}
+    by_id: dict[str, OffsetFetchRequestGroup | None] = {}
     for group in groups:
         if by_id.setdefault(group.group_id, group) != group:
             by_id[group.group_id] = None
     return by_id
 
 
-async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _Fetched:
-    """Fetches the offsets of one group. `asked` is a group, or a request for a single one."""
+async def _fetch(asked: _Asked | None, require_stable: bool, context: RequestContext) -> _Fetched:
+    """Fetches the offsets of one group. `asked` is None if the request names it twice, with different entries."""
     if asked is None:
         return _Fetched(_INVALID)
     names = _names(asked, context)
     partitions = None
-    if asked.topics is not None:
+    topics: Sequence[_AskedTopic] | None = asked.topics
+    if topics is not None:
         partitions = tuple(
             (name, index)
-            for topic, name in zip(asked.topics, names, strict=True)
+            for topic, name in zip(topics, names, strict=True)
             if name is not None
             for index in topic.partition_indexes
         )
     result = await context.groups.fetch_offsets(
-        OffsetFetchRequest(
+        group_request.OffsetFetchRequest(
             group_id=asked.group_id,
             partitions=partitions,
             require_stable=require_stable,
-            member_id=get(asked, "member_id", None),
-            member_epoch=get(asked, "member_epoch", NONE_ID),
+            member_id=asked.member_id if isinstance(asked, OffsetFetchRequestGroup) else None,
+            member_epoch=asked.member_epoch if isinstance(asked, OffsetFetchRequestGroup) else NONE_ID,
         )
     )
     # client case: offset-fetch-reconnect
@@ -122,16 +140,14 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
     return _Fetched(result, names)
 
 
-def _names(asked: Any, context: RequestContext) -> list[str | None]:
+def _names(asked: _Asked, context: RequestContext) -> list[str | None]:
     """Returns the names of the requested topics; None for an unknown topic id."""
-    topics = asked.topics or ()
-    if context.api_version < _TOPIC_ID_VERSION:
-        return [str(topic.name) for topic in topics]
-    known = context.broker.image().topic_names
-    return [None if topic.topic_id is None else known.get(topic.topic_id) for topic in topics]
+    if isinstance(asked, OffsetFetchRequest):
+        return [topic.name for topic in asked.topics or ()]
+    return topic_names(asked.topics or (), context.broker.image(), by_id=context.api_version >= _TOPIC_ID_VERSION)
 
 
-def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
+def _with_errors_of_partitions(request: OffsetFetchRequest, fetched: _Fetched) -> _Fetched:
     """Repeats the group's error for each partition.
 
     Clients of versions 0 and 1 look for errors only at each partition.
@@ -141,7 +157,7 @@ def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
         return fetched
     offsets = tuple(
         CommittedOffset(topic.name, index, None, error=error)
-        for topic in request.topics
+        for topic in request.topics or ()
         for index in topic.partition_indexes
     )
     return fetched._replace(response=OffsetFetchResult(ErrorCode.NONE, offsets))
@@ -151,12 +167,12 @@ def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
 
 
 async def _write(
-    written: WireWriter, asked: Any, fetched: _Fetched, context: RequestContext, time_slice: TimeSlice
+    written: WireWriter, asked: _Asked | None, fetched: _Fetched, context: RequestContext, time_slice: TimeSlice
 ) -> None:
     """Writes topics and error: the whole response for one group, or the part after each group id if there are many."""
     topics = []
-    for topic in _topics(asked, fetched, context):
-        topics.append(encoded(topic))
+    for topic in _encoded_topics(asked, fetched, context.api_version):
+        topics.append(topic)
         await time_slice.pause()
     written.count(len(topics))
     written.raw(b"".join(topics))
@@ -165,24 +181,25 @@ async def _write(
     written.tags(NO_TAGS)
 
 
-def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[Any]:
+def _encoded_topics(asked: _Asked | None, fetched: _Fetched, version: int) -> Iterator[bytes]:
     """Yields the topics in the order of the request; none if the whole group has an error."""
     result, names = fetched
-    if result.error is not ErrorCode.NONE:
+    if asked is None or result.error is not ErrorCode.NONE:
         return
     if asked.topics is None:
         for key, of_topic in groupby(result.offsets, key=lambda offset: (offset.topic, offset.topic_id)):
-            yield _topic(*key, of_topic, context)
+            yield _encoded_topic(*key, of_topic, version)
         return
     results = iter(result.offsets)
-    for topic, name in zip(asked.topics, names, strict=True):
-        topic_id = get(topic, "topic_id", None)
+    topics: Sequence[_AskedTopic] = asked.topics
+    for topic, name in zip(topics, names, strict=True):
+        topic_id = topic.topic_id if isinstance(topic, OffsetFetchRequestTopics) else None
         indexes = topic.partition_indexes
         if name is None:
             offsets = [CommittedOffset("", index, None, error=ErrorCode.UNKNOWN_TOPIC_ID) for index in indexes]
         else:
             offsets = [_of_topic(committed, topic_id) for committed in islice(results, len(indexes))]
-        yield _topic(name, topic_id, offsets, context)
+        yield _encoded_topic(name or "", topic_id, offsets, version)
 
 
 def _of_topic(committed: CommittedOffset, topic_id: TopicId | None) -> CommittedOffset:
@@ -192,25 +209,20 @@ def _of_topic(committed: CommittedOffset, topic_id: TopicId | None) -> Committed
     return CommittedOffset(committed.topic, committed.partition, None)
 
 
-def _topic(
-    name: str | None, topic_id: TopicId | None, offsets: Iterable[CommittedOffset], context: RequestContext
-) -> Any:
-    partition_kind = _kind(context, "Partition")
-    partitions = [
-        make(
-            partition_kind,
-            partition_index=committed.partition,
-            committed_offset=number(committed.offset),
-            committed_leader_epoch=number(committed.leader_epoch),
-            metadata=committed.metadata,
-            error_code=committed.error,
-        )
-        for committed in offsets
-    ]
-    return make(_kind(context, "Topic"), name=name, topic_id=topic_id, partitions=tuple(partitions))
+def _encoded_topic(name: str, topic_id: TopicId | None, offsets: Iterable[CommittedOffset], version: int) -> bytes:
+    """Encodes one topic. Kafka has other classes for it in the versions that answer for many groups."""
+    if version >= _BATCHED_VERSION:
+        partitions = tuple([_partition(OffsetFetchResponsePartitions, committed) for committed in offsets])
+        return encoded(OffsetFetchResponseTopics(name=name, topic_id=topic_id, partitions=partitions), version)
+    old_partitions = tuple([_partition(OffsetFetchResponsePartition, committed) for committed in offsets])
+    return encoded(OffsetFetchResponseTopic(name=name, partitions=old_partitions), version)
 
 
-def _kind(context: RequestContext, part: str) -> Any:
-    """Returns kio's class for a part of the response. Its name is plural in versions that answer for many groups."""
-    plural = "s" if context.api_version >= _BATCHED_VERSION else ""
-    return getattr(context.schema, f"OffsetFetchResponse{part}{plural}")
+def _partition(kind: type[_Partition], committed: CommittedOffset) -> _Partition:
+    return kind(
+        partition_index=committed.partition,
+        committed_offset=number(committed.offset),
+        committed_leader_epoch=number(committed.leader_epoch),
+        metadata=committed.metadata,
+        error_code=committed.error,
+    )

@@ -8,18 +8,22 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.process.time_slice import TimeSlice
-from ....proto.identifiers import NONE_ID, TopicPartition
+from ....proto.identifiers import TopicPartition
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.offset_for_leader_epoch import (
+    EpochEndOffset,
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+    RequestOffsetForLeaderPartition,
+)
 from .shared.fields import leader_epoch, number
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: OffsetForLeaderEpochRequest, context: RequestContext) -> OffsetForLeaderEpochResponse:
     """Answers each partition separately."""
-    schema = context.schema
     time_slice = TimeSlice()
     topics = []
     for topic in request.topics:
@@ -27,18 +31,17 @@ async def handle(request: Any, context: RequestContext) -> Any:
         for partition in topic.partitions:
             partitions.append(await _response(context, topic.topic, partition))
             await time_slice.pause()
-        topics.append(schema.OffsetForLeaderTopicResult(topic=topic.topic, partitions=tuple(partitions)))
-    return make(schema.OffsetForLeaderEpochResponse, throttle_time=NO_THROTTLE, topics=tuple(topics))
+        topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=tuple(partitions)))
+    return OffsetForLeaderEpochResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-async def _response(context: RequestContext, topic: str, partition: Any) -> Any:
+async def _response(context: RequestContext, topic: str, partition: RequestOffsetForLeaderPartition) -> EpochEndOffset:
     outcome = await context.partitions.epoch_end_offset(
         TopicPartition(topic, partition.partition),
         partition.leader_epoch,
-        leader_epoch(get(partition, "current_leader_epoch", NONE_ID)),
+        leader_epoch(partition.current_leader_epoch),
     )
-    return make(
-        context.schema.EpochEndOffset,
+    return EpochEndOffset(
         error_code=outcome.error,
         partition=partition.partition,
         leader_epoch=number(outcome.leader_epoch),

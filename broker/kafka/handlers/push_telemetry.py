@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.push_telemetry import PushTelemetryRequest, PushTelemetryResponse
 from .shared.client_telemetry import COMPRESSION_TYPES, SUBSCRIPTION_ID, TELEMETRY_BYTES_MAX, is_client_instance_id
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: PushTelemetryRequest, context: RequestContext) -> PushTelemetryResponse:
     """Checks in the same order as Apache Kafka."""
     if not is_client_instance_id(request.client_instance_id):
         error = ErrorCode.INVALID_REQUEST
@@ -22,4 +21,4 @@ def handle(request: Any, context: RequestContext) -> Any:
         error = ErrorCode.TELEMETRY_TOO_LARGE
     else:
         error = ErrorCode.NONE
-    return context.schema.PushTelemetryResponse(throttle_time=NO_THROTTLE, error_code=error)
+    return PushTelemetryResponse(throttle_time=NO_THROTTLE, error_code=error)

@@ -5,15 +5,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.renew_delegation_token import RenewDelegationTokenRequest, RenewDelegationTokenResponse
 from .shared.delegation_tokens import NO_TIME, token_error
 
 
-def handle(request: Any, context: RequestContext) -> Any:
+def handle(request: RenewDelegationTokenRequest, context: RequestContext) -> RenewDelegationTokenResponse:
     """Responds with an error."""
-    return context.schema.RenewDelegationTokenResponse(
+    return RenewDelegationTokenResponse(
         error_code=token_error(context.client), expiry_timestamp=NO_TIME, throttle_time=NO_THROTTLE
     )

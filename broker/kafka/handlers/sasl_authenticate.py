@@ -5,14 +5,13 @@ Version 1 adds the lifetime of the login (KIP-368); 2 is flexible.
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import WireWriter
 from ..context import RequestContext
+from ..typed.sasl_authenticate import SaslAuthenticateRequest
 
 
-def handle(request: Any, context: RequestContext) -> bytes:
+def handle(request: SaslAuthenticateRequest, context: RequestContext) -> bytes:
     """Answers ILLEGAL_SASL_STATE."""
     error = ErrorCode.ILLEGAL_SASL_STATE
     return encode_response(context.api_version, error, error.message)

@@ -10,14 +10,14 @@ in at once.
 from __future__ import annotations
 
 from functools import cache
-from typing import Any
 
 from ....proto.errors import ErrorCode
 from ....proto.kafka_types import WireWriter
 from ..context import RequestContext
+from ..typed.sasl_handshake import SaslHandshakeRequest
 
 
-def handle(request: Any, context: RequestContext) -> bytes:
+def handle(request: SaslHandshakeRequest, context: RequestContext) -> bytes:
     """Lists no mechanisms."""
     return encode_response(ErrorCode.ILLEGAL_SASL_STATE)
 

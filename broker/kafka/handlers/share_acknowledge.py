@@ -6,24 +6,27 @@ Versions 1 and 2. 2 can renew locks, and says how long they last (KIP-1222). Ver
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicIdPartition
 from ..context import RequestContext
+from ..typed.share_acknowledge import (
+    ShareAcknowledgeRequest,
+)
 from .shared.share_requests import Errors, Refusal, ShareResponse, acknowledge, refusal_of, resume_session
 from .shared.share_sessions import INITIAL_EPOCH
 
 _LOCK_DURATION: Final = 2
 
 
-def handle(request: Any, context: RequestContext) -> bytes | Awaitable[bytes]:
+def handle(request: ShareAcknowledgeRequest, context: RequestContext) -> bytes | Awaitable[bytes]:
     """Responds when the outcome is stored."""
     return start_eagerly(_serve(request, context))
 
 
-async def _serve(request: Any, context: RequestContext) -> bytes:
+async def _serve(request: ShareAcknowledgeRequest, context: RequestContext) -> bytes:
     if (refusal := refusal_of(request, context)) is not None:
         return _response(context, {}, refusal=refusal)
     if request.share_session_epoch == INITIAL_EPOCH:

@@ -13,7 +13,7 @@ import struct
 from collections.abc import Awaitable, Collection, Sequence
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.eager_start import start_eagerly
 from ....proto.errors import ErrorCode
@@ -21,6 +21,9 @@ from ....proto.identifiers import TopicIdPartition
 from ...access.partitions import limit_wait
 from ...shares.delivery import Acquisition, FetchLimits
 from ..context import RequestContext
+from ..typed.share_fetch import (
+    ShareFetchRequest,
+)
 from .shared.share_requests import Errors, Refusal, ShareResponse, acknowledge, partition_of, refusal_of, resume_session
 from .shared.share_sessions import FINAL_EPOCH, INITIAL_EPOCH, ShareSession
 
@@ -30,12 +33,12 @@ _MS: Final = timedelta(milliseconds=1)
 _RANGE: Final = struct.Struct(">qqhb")  # it ends with the number of its tagged fields
 
 
-def handle(request: Any, context: RequestContext) -> bytes | Awaitable[bytes]:
+def handle(request: ShareFetchRequest, context: RequestContext) -> bytes | Awaitable[bytes]:
     """Responds when the acknowledgements are stored, and there are records or the wait has ended."""
     return start_eagerly(_serve(request, context))
 
 
-async def _serve(request: Any, context: RequestContext) -> bytes:
+async def _serve(request: ShareFetchRequest, context: RequestContext) -> bytes:
     session = refusal_of(request, context) or _invalid(request) or _session(request, context)
     if isinstance(session, Refusal):
         return _response(context, (), (), {}, refusal=session)
@@ -48,13 +51,11 @@ async def _serve(request: Any, context: RequestContext) -> bytes:
     return _response(context, named, acquisitions, errors, session.member.lock_duration_ms)
 
 
-def _invalid(request: Any) -> Refusal | None:
+def _invalid(request: ShareFetchRequest) -> Refusal | None:
     message = None
-    if getattr(request, "share_acquire_mode", _BATCH_OPTIMIZED) not in (_BATCH_OPTIMIZED, _RECORD_LIMIT):
+    if request.share_acquire_mode not in (_BATCH_OPTIMIZED, _RECORD_LIMIT):
         message = "the acquire mode must be 0 (batch_optimized) or 1 (record_limit)"
-    elif getattr(request, "is_renew_ack", False) and any(
-        (request.max_bytes, request.min_bytes, request.max_records, request.max_wait)
-    ):
+    elif request.is_renew_ack and any((request.max_bytes, request.min_bytes, request.max_records, request.max_wait)):
         message = "a request that renews locks must have 0 for its wait, its bytes and its records"
     elif request.share_session_epoch == INITIAL_EPOCH and any(
         partition.acknowledgement_batches for topic in request.topics for partition in topic.partitions
@@ -63,9 +64,10 @@ def _invalid(request: Any) -> Refusal | None:
     return None if message is None else Refusal(ErrorCode.INVALID_REQUEST, message)
 
 
-def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
+def _session(request: ShareFetchRequest, context: RequestContext) -> ShareSession | Refusal:
     if request.share_session_epoch == INITIAL_EPOCH:
-        key = (request.group_id, request.member_id)
+        group_id = request.group_id or ""  # `refusal_of` has checked both ids
+        key = (group_id, request.member_id or "")
         broker = context.broker
         # A new session ends the member's last one, which costs each of its records an attempt.
         if broker.share_manager.member(*key) and not broker.share_sessions.is_of(*key, context.client):
@@ -73,16 +75,20 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
         member = context.shares.open(*key)
         if isinstance(member, ErrorCode):
             return Refusal(member)
-        member.on_expired = partial(context.watch.let_locks_expire, request.group_id)
+        member.on_expired = partial(context.watch.let_locks_expire, group_id)
         session = context.broker.share_sessions.open(member, context.client, context.connection_id)
     elif isinstance(resumed := resume_session(request, context), ErrorCode):
         return Refusal(resumed)
     else:
         session = resumed
     added = [
-        partition_of(topic, partition.partition_index) for topic in request.topics for partition in topic.partitions
+        partition_of(topic.topic_id, partition.partition_index)
+        for topic in request.topics
+        for partition in topic.partitions
     ]
-    forgotten = [partition_of(topic, number) for topic in request.forgotten_topics_data for number in topic.partitions]
+    forgotten = [
+        partition_of(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions
+    ]
     if (added or forgotten) and not session.change(added, forgotten, context.entries_max):
         session.member.close()
         return Refusal(ErrorCode.INVALID_REQUEST, "the share session has more partitions than the client may see")
@@ -92,7 +98,7 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     return session
 
 
-async def _acquire(request: Any, session: ShareSession, context: RequestContext) -> Sequence[Acquisition]:
+async def _acquire(request: ShareFetchRequest, session: ShareSession, context: RequestContext) -> Sequence[Acquisition]:
     broker = context.broker
     throttle = context.throttle
     unsent = broker.unsent_responses
@@ -109,7 +115,7 @@ async def _acquire(request: Any, session: ShareSession, context: RequestContext)
         max_bytes = throttle.limit_fetch(max_bytes)
     limits = FetchLimits(
         request.max_records if request.max_bytes > 0 else 0,  # as in Kafka; any other size brings at least one batch
-        is_strict=getattr(request, "share_acquire_mode", _BATCH_OPTIMIZED) == _RECORD_LIMIT,
+        is_strict=request.share_acquire_mode == _RECORD_LIMIT,
         max_bytes=max_bytes,
         min_bytes=min(request.min_bytes, max_bytes),
         max_wait_ms=wait_ms,

@@ -6,17 +6,22 @@ Version 0 belonged to the early access of Kafka 4.0, and Kafka no longer serves 
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Any
 
+from ...groups.group_request import Partitions
 from ...groups.share_request import ShareHeartbeatRequest
 from ..client_library import ClientLibrary
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
-from .shared.group_partitions import assignment_by_id
+from ..typed.share_group_heartbeat import (
+    Assignment,
+    ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
+    TopicPartitions,
+)
 from .shared.member_ids import member_id_for_client
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: ShareGroupHeartbeatRequest, context: RequestContext) -> ShareGroupHeartbeatResponse:
     """Responds with the member's state in its group. An error refuses the whole request."""
     names = request.subscribed_topic_names
     result = await context.groups.share_heartbeat(
@@ -32,12 +37,17 @@ async def handle(request: Any, context: RequestContext) -> Any:
             needs_aliases=context.library is ClientLibrary.LIBRDKAFKA,
         )
     )
-    return context.schema.ShareGroupHeartbeatResponse(
+    return ShareGroupHeartbeatResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=result.message or None,
         member_id=member_id_for_client(result.member_id, result.member_epoch, context),
         member_epoch=result.member_epoch,
         heartbeat_interval=timedelta(milliseconds=result.heartbeat_interval_ms),
-        assignment=assignment_by_id(result.assignment, context),
+        assignment=None if result.assignment is None else _assignment(result.assignment),
     )
+
+
+def _assignment(partitions: Partitions) -> Assignment:
+    topics = (TopicPartitions(topic_id=topic_id, partitions=numbers) for topic_id, numbers in partitions.items())
+    return Assignment(topic_partitions=tuple(topics))

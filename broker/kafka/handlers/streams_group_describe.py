@@ -8,64 +8,78 @@ A missing group, or one of another type, gets GROUP_ID_NOT_FOUND, as in Apache K
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.security.acls import ResourceType
 from ....proto.errors import ErrorCode
 from ...access.streams_groups import ClientStreamsGroups
+from ...groups.streams import topology as topologies
 from ...groups.streams.request import DescribedStreamsGroup, DescribedStreamsMember, TaskOffsets
-from ...groups.streams.topology import InternalTopic, Tasks, Topology
+from ...groups.streams.topology import InternalTopic, TaskId, Tasks, by_subtopology
 from ..context import RequestContext
-from ..messages import get, make
+from ..typed.streams_group_describe import (
+    Assignment,
+    DescribedGroup,
+    Endpoint,
+    KeyValue,
+    Member,
+    StreamsGroupDescribeRequest,
+    Subtopology,
+    TaskIds,
+    TaskOffset,
+    TopicInfo,
+    Topology,
+)
 from .shared.authorized_operations import NOT_ASKED, operations_of
 from .shared.fields import error_message
 from .shared.groups_response import encode_each
-from .shared.streams_fields import task_ids
 
 _DESCRIPTION_NOT_REQUESTED: Final = 0
 _DESCRIPTION_NOT_STORED: Final = 1
 
 
-async def handle(request: Any, context: RequestContext) -> bytes:
+async def handle(request: StreamsGroupDescribeRequest, context: RequestContext) -> bytes:
     """Describes the groups in the order of the request. A group that is named twice is described once."""
     groups = await ClientStreamsGroups(context).describe(tuple(dict.fromkeys(request.group_ids)))
-    return await encode_each(groups, lambda group: _group(group, request, context), flexible=True)
+    return await encode_each(
+        groups, lambda group: _group(group, request, context), version=context.api_version, flexible=True
+    )
 
 
-def _group(group: DescribedStreamsGroup, request: Any, context: RequestContext) -> Any:
-    schema = context.schema
+def _group(
+    group: DescribedStreamsGroup, request: StreamsGroupDescribeRequest, context: RequestContext
+) -> DescribedGroup:
     exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
     if request.include_authorized_operations and exists:
         operations = operations_of(context.permissions, ResourceType.GROUP, group.group_id)
-    wants_description = exists and get(request, "include_topology_description", False)
-    return make(
-        schema.DescribedGroup,
+    wants_description = exists and request.include_topology_description
+    return DescribedGroup(
         error_code=group.error,
         error_message=error_message(group.error, group.message),
         group_id=group.group_id,
         group_state=group.state.value if exists else "",
         group_epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,
-        topology=None if group.topology is None else _topology(group.topology, group.partition_counts or {}, schema),
-        members=tuple(_member(member, schema) for member in group.members),
+        topology=None if group.topology is None else _topology(group.topology, group.partition_counts or {}),
+        members=tuple(_member(member) for member in group.members),
         authorized_operations=operations,
         topology_description_status=_DESCRIPTION_NOT_STORED if wants_description else _DESCRIPTION_NOT_REQUESTED,
         assignor_name=group.assignor_name or None,
     )
 
 
-def _topology(topology: Topology, counts: Mapping[str, int], schema: Any) -> Any:
-    def topic(internal: InternalTopic) -> Any:
-        return schema.TopicInfo(
+def _topology(topology: topologies.Topology, counts: Mapping[str, int]) -> Topology:
+    def topic(internal: InternalTopic) -> TopicInfo:
+        return TopicInfo(
             name=internal.name,
             partitions=counts.get(internal.name, internal.partitions),
             replication_factor=internal.replication_factor,
-            topic_configs=_pairs(internal.configs, schema),
+            topic_configs=_pairs(internal.configs),
         )
 
     parts = tuple(
-        schema.Subtopology(
+        Subtopology(
             subtopology_id=part.subtopology_id,
             source_topics=part.source_topics,
             repartition_sink_topics=part.repartition_sink_topics,
@@ -74,12 +88,12 @@ def _topology(topology: Topology, counts: Mapping[str, int], schema: Any) -> Any
         )
         for part in topology.subtopologies
     )
-    return schema.Topology(epoch=topology.epoch, subtopologies=parts)
+    return Topology(epoch=topology.epoch, subtopologies=parts)
 
 
-def _member(member: DescribedStreamsMember, schema: Any) -> Any:
+def _member(member: DescribedStreamsMember) -> Member:
     said = member.metadata
-    return schema.Member(
+    return Member(
         member_id=member.member_id,
         member_epoch=member.member_epoch,
         instance_id=said.instance_id,
@@ -88,25 +102,35 @@ def _member(member: DescribedStreamsMember, schema: Any) -> Any:
         client_host=said.client_host,
         topology_epoch=said.topology_epoch,
         process_id=said.process_id,
-        user_endpoint=None if said.endpoint is None else schema.Endpoint(**said.endpoint._asdict()),
-        client_tags=_pairs(said.client_tags, schema),
-        task_offsets=_offsets(member.task_offsets, schema),
-        task_end_offsets=_offsets(member.task_end_offsets, schema),
-        assignment=_assignment(member.tasks, schema),
-        target_assignment=_assignment(member.target, schema),
+        user_endpoint=None if said.endpoint is None else Endpoint(host=said.endpoint.host, port=said.endpoint.port),
+        client_tags=_pairs(said.client_tags),
+        task_offsets=_offsets(member.task_offsets),
+        task_end_offsets=_offsets(member.task_end_offsets),
+        assignment=_assignment(member.tasks),
+        target_assignment=_assignment(member.target),
         is_classic=False,
     )
 
 
-def _pairs(pairs: Iterable[tuple[str, str]], schema: Any) -> tuple[Any, ...]:
-    return tuple(schema.KeyValue(key=key, value=value) for key, value in pairs)
+def _pairs(pairs: Iterable[tuple[str, str]]) -> tuple[KeyValue, ...]:
+    return tuple(KeyValue(key=key, value=value) for key, value in pairs)
 
 
-def _offsets(offsets: TaskOffsets, schema: Any) -> tuple[Any, ...]:
-    return tuple(schema.TaskOffset(**task._asdict(), offset=offset) for task, offset in sorted(offsets.items()))
+def _offsets(offsets: TaskOffsets) -> tuple[TaskOffset, ...]:
+    return tuple(
+        TaskOffset(subtopology_id=task.subtopology_id, partition=task.partition, offset=offset)
+        for task, offset in sorted(offsets.items())
+    )
 
 
-def _assignment(tasks: Tasks, schema: Any) -> Any:
-    active = task_ids(tasks.active, schema)
-    standby = task_ids(tasks.standby, schema)
-    return schema.Assignment(active_tasks=active, standby_tasks=standby, warmup_tasks=())
+def _assignment(tasks: Tasks) -> Assignment:
+    active = _task_ids(tasks.active)
+    standby = _task_ids(tasks.standby)
+    return Assignment(active_tasks=active, standby_tasks=standby, warmup_tasks=())
+
+
+def _task_ids(tasks: Iterable[TaskId]) -> tuple[TaskIds, ...]:
+    return tuple(
+        TaskIds(subtopology_id=subtopology_id, partitions=tuple(partitions))
+        for subtopology_id, partitions in by_subtopology(tasks).items()
+    )

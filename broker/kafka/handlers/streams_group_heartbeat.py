@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import timedelta
 from itertools import groupby
-from typing import Any, Final
+from typing import Final
 
-from ....proto.identifiers import TopicPartition
+from ....proto import identifiers
 from ...access.streams_groups import ClientStreamsGroups
-from ...groups.streams.records import Endpoint
+from ...groups.streams import records
 from ...groups.streams.request import (
     EndpointPartitions,
     StatusCode,
@@ -23,11 +23,25 @@ from ...groups.streams.request import (
     StreamsHeartbeatResult,
     TaskOffsets,
 )
-from ...groups.streams.topology import CopartitionGroup, InternalTopic, Subtopology, TaskId, Topology
+from ...groups.streams.topology import CopartitionGroup, InternalTopic, Subtopology, TaskId, Topology, by_subtopology
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.streams_group_heartbeat import (
+    Endpoint,
+    EndpointToPartitions,
+    RequestCopartitionGroup,
+    RequestKeyValue,
+    RequestTaskIds,
+    RequestTaskOffset,
+    RequestTopicInfo,
+    RequestTopology,
+    Status,
+    StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse,
+    TaskIds,
+    TopicPartition,
+)
 from .shared.fields import error_message, milliseconds
-from .shared.streams_fields import task_ids
 
 _UNCHANGED_MS: Final = -1
 _KNOWS_CLIENT_TAGS: Final = 1
@@ -36,12 +50,12 @@ _DETAIL_LENGTH_MAX: Final = 8_000
 """A status may quote an id that is as long as the longest string that Java reads."""
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: StreamsGroupHeartbeatRequest, context: RequestContext) -> StreamsGroupHeartbeatResponse:
     """Responds with the member's state in its group. An error refuses the whole request."""
     return _response(await ClientStreamsGroups(context).heartbeat(_asked(request, context)), context)
 
 
-def _asked(request: Any, context: RequestContext) -> StreamsHeartbeatRequest:
+def _asked(request: StreamsGroupHeartbeatRequest, context: RequestContext) -> StreamsHeartbeatRequest:
     timeout_ms = milliseconds(request.rebalance_timeout)
     endpoint = request.user_endpoint
     return StreamsHeartbeatRequest(
@@ -56,7 +70,7 @@ def _asked(request: Any, context: RequestContext) -> StreamsHeartbeatRequest:
         standby_tasks=_tasks(request.standby_tasks),
         warmup_tasks=_tasks(request.warmup_tasks),
         process_id=request.process_id,
-        endpoint=None if endpoint is None else Endpoint(endpoint.host, endpoint.port),
+        endpoint=None if endpoint is None else records.Endpoint(endpoint.host, endpoint.port),
         client_tags=None if request.client_tags is None else _pairs(request.client_tags),
         task_offsets=_offsets(request.task_offsets),
         task_end_offsets=_offsets(request.task_end_offsets),
@@ -68,7 +82,7 @@ def _asked(request: Any, context: RequestContext) -> StreamsHeartbeatRequest:
     )
 
 
-def _topology(topology: Any) -> Topology:
+def _topology(topology: RequestTopology) -> Topology:
     """Converts a topology. It is sorted where the order means nothing, because topologies are compared."""
     parts = (
         Subtopology(
@@ -85,37 +99,38 @@ def _topology(topology: Any) -> Topology:
     return Topology(topology.epoch, tuple(sorted(parts)))
 
 
-def _topic(topic: Any) -> InternalTopic:
+def _topic(topic: RequestTopicInfo) -> InternalTopic:
     return InternalTopic(topic.name, topic.partitions, topic.replication_factor, _pairs(topic.topic_configs))
 
 
-def _copartition_group(group: Any) -> CopartitionGroup:
-    return CopartitionGroup(*(tuple(sorted(getattr(group, name))) for name in CopartitionGroup._fields))
+def _copartition_group(group: RequestCopartitionGroup) -> CopartitionGroup:
+    return CopartitionGroup(
+        source_topics=tuple(sorted(group.source_topics)),
+        source_topic_regex=tuple(sorted(group.source_topic_regex)),
+        repartition_source_topics=tuple(sorted(group.repartition_source_topics)),
+    )
 
 
-def _pairs(pairs: Iterable[Any]) -> tuple[tuple[str, str], ...]:
+def _pairs(pairs: Iterable[RequestKeyValue]) -> tuple[tuple[str, str], ...]:
     return tuple(sorted((pair.key, pair.value) for pair in pairs))
 
 
-def _tasks(listed: Iterable[Any] | None) -> frozenset[TaskId] | None:
+def _tasks(listed: Iterable[RequestTaskIds] | None) -> frozenset[TaskId] | None:
     if listed is None:
         return None
     return frozenset(TaskId(tasks.subtopology_id, partition) for tasks in listed for partition in tasks.partitions)
 
 
-def _offsets(listed: Iterable[Any] | None) -> TaskOffsets | None:
+def _offsets(listed: Iterable[RequestTaskOffset] | None) -> TaskOffsets | None:
     return None if listed is None else {TaskId(task.subtopology_id, task.partition): task.offset for task in listed}
 
 
-def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Any:
-    schema = context.schema
+def _response(result: StreamsHeartbeatResult, context: RequestContext) -> StreamsGroupHeartbeatResponse:
     tasks = result.tasks
     is_old = context.api_version < _KNOWS_CLIENT_TAGS
     statuses = [status for status in result.statuses if not (is_old and status.code is StatusCode.MISSING_CLIENT_TAGS)]
-    endpoints = (
-        None if result.endpoints is None else tuple(_endpoint(endpoint, schema) for endpoint in result.endpoints)
-    )
-    return schema.StreamsGroupHeartbeatResponse(
+    endpoints = None if result.endpoints is None else tuple(_endpoint(endpoint) for endpoint in result.endpoints)
+    return StreamsGroupHeartbeatResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         error_message=error_message(result.error, result.message),
@@ -125,26 +140,33 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Any:
         acceptable_recovery_lag=min(result.acceptable_recovery_lag, _INT32_MAX),
         task_offset_interval=timedelta(milliseconds=result.task_offset_interval_ms),
         status=tuple(
-            schema.Status(status_code=int(status.code), status_detail=status.detail[:_DETAIL_LENGTH_MAX])
+            Status(status_code=int(status.code), status_detail=status.detail[:_DETAIL_LENGTH_MAX])
             for status in statuses
         ),
-        active_tasks=None if tasks is None else task_ids(tasks.active, schema),
-        standby_tasks=None if tasks is None else task_ids(tasks.standby, schema),
+        active_tasks=None if tasks is None else _task_ids(tasks.active),
+        standby_tasks=None if tasks is None else _task_ids(tasks.standby),
         warmup_tasks=None if tasks is None else (),
         endpoint_information_epoch=result.endpoints_epoch,
         partitions_by_user_endpoint=endpoints,
     )
 
 
-def _endpoint(served: EndpointPartitions, schema: Any) -> Any:
-    def by_topic(partitions: Iterable[TopicPartition]) -> tuple[Any, ...]:
+def _endpoint(served: EndpointPartitions) -> EndpointToPartitions:
+    def by_topic(partitions: Iterable[identifiers.TopicPartition]) -> tuple[TopicPartition, ...]:
         return tuple(
-            schema.TopicPartition(topic=topic, partitions=tuple(partition.partition for partition in of_topic))
+            TopicPartition(topic=topic, partitions=tuple(partition.partition for partition in of_topic))
             for topic, of_topic in groupby(partitions, lambda partition: partition.topic)
         )
 
-    return schema.EndpointToPartitions(
-        user_endpoint=schema.Endpoint(host=served.endpoint.host, port=served.endpoint.port),
+    return EndpointToPartitions(
+        user_endpoint=Endpoint(host=served.endpoint.host, port=served.endpoint.port),
         active_partitions=by_topic(served.active),
         standby_partitions=by_topic(served.standby),
+    )
+
+
+def _task_ids(tasks: Iterable[TaskId]) -> tuple[TaskIds, ...]:
+    return tuple(
+        TaskIds(subtopology_id=subtopology_id, partitions=tuple(partitions))
+        for subtopology_id, partitions in by_subtopology(tasks).items()
     )

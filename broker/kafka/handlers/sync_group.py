@@ -8,40 +8,38 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
 from ...groups.group_request import SyncRequest, SyncResult
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.sync_group import SyncGroupRequest, SyncGroupResponse
 
 _PROTOCOL_VERSION = 5
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: SyncGroupRequest, context: RequestContext) -> SyncGroupResponse:
     """Responds when the leader's assignment is committed."""
-    protocol_type = get(request, "protocol_type", None)
-    protocol_name = get(request, "protocol_name", None)
+    protocol_type = request.protocol_type
+    protocol_name = request.protocol_name
     if context.api_version >= _PROTOCOL_VERSION and (protocol_type is None or protocol_name is None):
-        return _response(SyncResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL), context)
+        return _response(SyncResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL))
     result = await context.groups.sync(
         SyncRequest(
             group_id=request.group_id,
             generation_id=request.generation_id,
             member_id=request.member_id,
-            group_instance_id=get(request, "group_instance_id", None),
+            group_instance_id=request.group_instance_id,
             protocol_type=protocol_type,
             protocol_name=protocol_name,
             assignments={assignment.member_id: bytes(assignment.assignment) for assignment in request.assignments},
         )
     )
     context.note_member_errors(request.group_id, request.generation_id, [result.error])
-    return _response(result, context)
+    return _response(result)
 
 
-def _response(result: SyncResult, context: RequestContext) -> Any:
-    return make(
-        context.schema.SyncGroupResponse,
+def _response(result: SyncResult) -> SyncGroupResponse:
+    return SyncGroupResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
         protocol_type=result.protocol_type,

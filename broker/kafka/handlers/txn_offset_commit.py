@@ -12,22 +12,26 @@ COORDINATOR_NOT_AVAILABLE.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation
 from ....proto.errors import ErrorCode
-from ....proto.identifiers import NONE_ID, Offset, ProducerEpoch, ProducerId
+from ....proto.identifiers import Offset, ProducerEpoch, ProducerId
 from ...groups.group_request import (
-    NO_GENERATION,
-    UNKNOWN_MEMBER_ID,
     OffsetCommitRequest,
     OffsetToCommit,
     TransactionOffsetCommitRequest,
 )
 from ...replication.transactions.verification import ProducerTransaction
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get, make
+from ..messages import NO_THROTTLE
+from ..typed.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+)
 from .shared.committed_topics import topic_names
 from .shared.fields import leader_epoch
 
@@ -35,25 +39,24 @@ _LOADING_VERSION: Final = 2
 _ABORTABLE_VERSION: Final = 4
 _ADDING_VERSION: Final = 5
 _MEMBER_EPOCH_VERSION: Final = 6
+_TOPIC_ID_VERSION: Final = 6
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: TxnOffsetCommitRequest, context: RequestContext) -> TxnOffsetCommitResponse:
     """Returns an error code for each partition. If one topic is missing, the offsets of the others are committed."""
     version = context.api_version
-    schema = context.schema
-    names = topic_names(request.topics, context.broker.image())
+    names = topic_names(request.topics, context.broker.image(), by_id=version >= _TOPIC_ID_VERSION)
     unknown = _error_of_unknown_topics(request, context) if None in names else ErrorCode.NONE
     result = await context.groups.commit_transaction_offsets(_commit(request, await _offsets(request, names), context))
     errors = (error_for_client(error, version) for error in result.errors)
-    return schema.TxnOffsetCommitResponse(
+    return TxnOffsetCommitResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(
-            make(
-                schema.TxnOffsetCommitResponseTopic,
-                name=name,
-                topic_id=get(topic, "topic_id", None),
+            TxnOffsetCommitResponseTopic(
+                name=topic.name,
+                topic_id=topic.topic_id,
                 partitions=tuple(
-                    schema.TxnOffsetCommitResponsePartition(
+                    TxnOffsetCommitResponsePartition(
                         partition_index=partition.partition_index, error_code=unknown if name is None else next(errors)
                     )
                     for partition in topic.partitions
@@ -64,7 +67,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
 
 
-def _error_of_unknown_topics(request: Any, context: RequestContext) -> ErrorCode:
+def _error_of_unknown_topics(request: TxnOffsetCommitRequest, context: RequestContext) -> ErrorCode:
     """Returns the error for unknown topic ids.
 
     The permissions for the transaction and the group come first, as for all other topics.
@@ -77,7 +80,7 @@ def _error_of_unknown_topics(request: Any, context: RequestContext) -> ErrorCode
 
 
 def _commit(
-    request: Any, offsets: tuple[OffsetToCommit, ...], context: RequestContext
+    request: TxnOffsetCommitRequest, offsets: tuple[OffsetToCommit, ...], context: RequestContext
 ) -> TransactionOffsetCommitRequest:
     version = context.api_version
     return TransactionOffsetCommitRequest(
@@ -90,9 +93,9 @@ def _commit(
         producer_epoch=ProducerEpoch(request.producer_epoch),
         offsets=OffsetCommitRequest(
             group_id=request.group_id,
-            generation_or_member_epoch=get(request, "generation_id", NO_GENERATION),
-            member_id=get(request, "member_id", UNKNOWN_MEMBER_ID),
-            group_instance_id=get(request, "group_instance_id", None),
+            generation_or_member_epoch=request.generation_id,
+            member_id=request.member_id,
+            group_instance_id=request.group_instance_id,
             offsets=offsets,
             understands_member_epochs=version >= _MEMBER_EPOCH_VERSION,
         ),
@@ -106,7 +109,7 @@ def error_for_client(error: ErrorCode, version: int) -> ErrorCode:
     return error
 
 
-async def _offsets(request: Any, names: list[str | None]) -> tuple[OffsetToCommit, ...]:
+async def _offsets(request: TxnOffsetCommitRequest, names: list[str | None]) -> tuple[OffsetToCommit, ...]:
     time_slice = TimeSlice()
     offsets = []
     for topic, name in zip(request.topics, names, strict=True):
@@ -118,9 +121,9 @@ async def _offsets(request: Any, names: list[str | None]) -> tuple[OffsetToCommi
                     topic=name,
                     partition=partition.partition_index,
                     offset=Offset(partition.committed_offset),
-                    leader_epoch=leader_epoch(get(partition, "committed_leader_epoch", NONE_ID)),
+                    leader_epoch=leader_epoch(partition.committed_leader_epoch),
                     metadata=partition.committed_metadata or "",
-                    topic_id=get(topic, "topic_id", None),
+                    topic_id=topic.topic_id,
                 )
             )
             await time_slice.pause()

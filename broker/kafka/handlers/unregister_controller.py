@@ -7,24 +7,23 @@ Unlike Kafka, Klamm refuses it for every controller that still has a vote.
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.controller_pb2 import DescribeQuorumResponse
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID
 from ..context import RequestContext
 from ..messages import NO_THROTTLE
+from ..typed.unregister_controller import UnregisterControllerRequest, UnregisterControllerResponse
 from .shared.fields import error_message
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: UnregisterControllerRequest, context: RequestContext) -> UnregisterControllerResponse:
     """Succeeds for a controller that has taken part in the quorum, and has no vote now."""
     if context.allows(Operation.ALTER, ResourceType.CLUSTER):
         error, message = _outcome(request.controller_id, await context.broker.admin.controller.describe_quorum())
     else:
         error, message = ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ""
-    return context.schema.UnregisterControllerResponse(
+    return UnregisterControllerResponse(
         throttle_time=NO_THROTTLE, error_code=error, error_message=error_message(error, message)
     )
 

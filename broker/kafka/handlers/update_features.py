@@ -9,40 +9,46 @@ with the levels that they already have, as `kafka-features upgrade --release-ver
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from ....cluster.features import KAFKA_METADATA_VERSION, METADATA_VERSION_FEATURE
 from ....cluster.security.acls import Operation, ResourceType
 from ....proto.command_pb2 import Command, UpdateFeaturesCommand
 from ....proto.errors import ErrorCode
 from ..context import RequestContext
-from ..messages import NO_THROTTLE, get
+from ..messages import NO_THROTTLE
+from ..typed.update_features import (
+    RequestFeatureUpdateKey,
+    UpdatableFeatureResult,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
 from .api_versions import FIXED_LEVELS
 from .shared.fields import error_message, milliseconds
 
 _SAFE_DOWNGRADE: Final = 2
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: UpdateFeaturesRequest, context: RequestContext) -> UpdateFeaturesResponse:
     """Changes all features or none. Responds once this broker has the new level in its metadata."""
     if not context.allows(Operation.ALTER, ResourceType.CLUSTER):
-        return _response(request, context, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "")
+        return _response(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "")
     updates = {update.feature: update for update in request.feature_updates}
     wanted = updates.pop(METADATA_VERSION_FEATURE, None)
     if problem := _fixed_level_problem(updates):
-        return _response(request, context, ErrorCode.INVALID_UPDATE_VERSION, problem)
+        return _response(request, ErrorCode.INVALID_UPDATE_VERSION, problem)
     if wanted is None or wanted.max_version_level == KAFKA_METADATA_VERSION:  # every cluster has reached that
-        return _response(request, context, ErrorCode.NONE, "")
+        return _response(request, ErrorCode.NONE, "")
     command = UpdateFeaturesCommand(
         metadata_version=wanted.max_version_level,
-        validate_only=get(request, "validate_only", False),
-        upgrade_type=_SAFE_DOWNGRADE if get(wanted, "allow_downgrade", False) else get(wanted, "upgrade_type", 0),
+        validate_only=request.validate_only,
+        upgrade_type=_SAFE_DOWNGRADE if wanted.allow_downgrade else wanted.upgrade_type,
     )
     response = await context.commands.submit(Command(update_features=command), milliseconds(request.timeout))
-    return _response(request, context, ErrorCode.of(response.error_code), response.error_message)
+    return _response(request, ErrorCode.of(response.error_code), response.error_message)
 
 
-def _fixed_level_problem(updates: Mapping[str, Any]) -> str | None:
+def _fixed_level_problem(updates: Mapping[str, RequestFeatureUpdateKey]) -> str | None:
     for name, update in updates.items():
         level = FIXED_LEVELS.get(name, 0)
         if update.max_version_level != level:
@@ -51,13 +57,10 @@ def _fixed_level_problem(updates: Mapping[str, Any]) -> str | None:
     return None
 
 
-def _response(request: Any, context: RequestContext, error: ErrorCode, message: str) -> Any:
-    schema = context.schema
+def _response(request: UpdateFeaturesRequest, error: ErrorCode, message: str) -> UpdateFeaturesResponse:
     text = error_message(error, message)
-    results = {}
-    if context.api_version < 2:
-        results["results"] = tuple(
-            schema.UpdatableFeatureResult(feature=update.feature, error_code=error, error_message=text)
-            for update in request.feature_updates
-        )
-    return schema.UpdateFeaturesResponse(throttle_time=NO_THROTTLE, error_code=error, error_message=text, **results)
+    results = tuple(
+        UpdatableFeatureResult(feature=update.feature, error_code=error, error_message=text)
+        for update in request.feature_updates
+    )
+    return UpdateFeaturesResponse(throttle_time=NO_THROTTLE, error_code=error, error_message=text, results=results)

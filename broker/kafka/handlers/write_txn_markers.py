@@ -9,25 +9,32 @@ transactions with `kafka-transactions.sh abort` (KIP-664).
 
 from __future__ import annotations
 
-from typing import Any
-
 from ....proto.errors import ErrorCode
-from ....proto.identifiers import PARTITIONS_PER_REQUEST_MAX
+from ....proto.identifiers import PARTITIONS_PER_REQUEST_MAX, LeaderEpoch, ProducerEpoch, ProducerId
 from ....proto.records.transaction_marker import TransactionMarker
 from ...transactions.marker_writer import EndedTransaction
 from ...transactions.requests import TransactionPartition
 from ..context import RequestContext
-from ..messages import get
+from ..typed.write_txn_markers import (
+    WritableTxnMarkerPartitionResult,
+    WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+)
 
 
-async def handle(request: Any, context: RequestContext) -> Any:
+async def handle(request: WriteTxnMarkersRequest, context: RequestContext) -> WriteTxnMarkersResponse:
     """Answers each partition separately, once all replicas in sync have its marker."""
     transactions = [
         EndedTransaction(
             TransactionMarker(
-                marker.producer_id, marker.producer_epoch, marker.coordinator_epoch, marker.transaction_result
+                ProducerId(marker.producer_id),
+                ProducerEpoch(marker.producer_epoch),
+                LeaderEpoch(marker.coordinator_epoch),
+                marker.transaction_result,
             ),
-            get(marker, "transaction_version", 0),
+            marker.transaction_version,
             [TransactionPartition(topic.name, number) for topic in marker.topics for number in topic.partition_indexes],
         )
         for marker in request.markers
@@ -37,16 +44,15 @@ async def handle(request: Any, context: RequestContext) -> Any:
         errors = iter([ErrorCode.INVALID_REQUEST] * count)
     else:
         errors = iter(await context.transactions.write_markers(transactions))
-    schema = context.schema
-    return schema.WriteTxnMarkersResponse(
+    return WriteTxnMarkersResponse(
         markers=tuple(
-            schema.WritableTxnMarkerResult(
+            WritableTxnMarkerResult(
                 producer_id=marker.producer_id,
                 topics=tuple(
-                    schema.WritableTxnMarkerTopicResult(
+                    WritableTxnMarkerTopicResult(
                         name=topic.name,
                         partitions=tuple(
-                            schema.WritableTxnMarkerPartitionResult(partition_index=number, error_code=next(errors))
+                            WritableTxnMarkerPartitionResult(partition_index=number, error_code=next(errors))
                             for number in topic.partition_indexes
                         ),
                     )

@@ -18,7 +18,6 @@ from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import DamagedObjectError, Listed
 from klamm.broker.kafka.context import RequestContext
 from klamm.broker.kafka.handlers import fetch, list_offsets
-from klamm.broker.kafka.messages import response_schema
 from klamm.broker.membership.metadata_store import COPY_FILE
 from klamm.broker.security.identity import ClientIdentity
 from klamm.broker.tiering.tiering import Tiering
@@ -605,8 +604,7 @@ def test_downloads_for_a_kafka_client_count_for_its_user_and_client_id(api: str)
         server = it.leader_node.server
         assert server is not None
         broker = server.components.kafka_context
-        schema = response_schema(api, version)
-        context = RequestContext(broker, ClientIdentity("User:ann"), version, "old", "/10.0.0.1", schema)
+        context = RequestContext(broker, ClientIdentity("User:ann"), version, "old", "/10.0.0.1")
         assert broker.quotas.download_wait_ms("ann", "old") == 0
         await read_old_records(it, context)
         await it.world.until(lambda: broker.quotas.download_wait_ms("ann", "old") > 0, "the download is charged")

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
-from .....cluster.security.acls import PatternType
 from .....proto.security_pb2 import AccessControlEntry, AccessControlFilter
 
+if TYPE_CHECKING:
+    from ...typed.create_acls import RequestAclCreation
+    from ...typed.delete_acls import RequestDeleteAclsFilter
+    from ...typed.describe_acls import DescribeAclsRequest
 
-def entry_message(creation: Any) -> AccessControlEntry:
+
+def entry_message(creation: RequestAclCreation) -> AccessControlEntry:
     """Converts a part of CreateAcls. Its numbers may be any; controllers check them."""
     return AccessControlEntry(
         resource_type=creation.resource_type,
-        pattern_type=getattr(creation, "resource_pattern_type", PatternType.LITERAL),
+        pattern_type=creation.resource_pattern_type,
         resource_name=creation.resource_name,
         principal=creation.principal,
         host=creation.host,
@@ -21,11 +25,11 @@ def entry_message(creation: Any) -> AccessControlEntry:
     )
 
 
-def filter_message(wanted: Any) -> AccessControlFilter:
+def filter_message(wanted: DescribeAclsRequest | RequestDeleteAclsFilter) -> AccessControlFilter:
     """Converts DescribeAcls, or a part of DeleteAcls."""
     return AccessControlFilter(
         resource_type=wanted.resource_type_filter,
-        pattern_type=getattr(wanted, "pattern_type_filter", PatternType.LITERAL),
+        pattern_type=wanted.pattern_type_filter,
         resource_name=wanted.resource_name_filter,
         principal=wanted.principal_filter,
         host=wanted.host_filter,

@@ -1,13 +1,23 @@
-"""The topics of OffsetCommit and TxnOffsetCommit, whose newest versions name them by id."""
+"""The topics of the requests that commit and fetch offsets, whose newest versions name them by id."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Protocol
 
 from .....cluster.image import MetadataImage
+from .....proto.identifiers import TopicId
 
 
-def topic_names(topics: Iterable[Any], image: MetadataImage) -> list[str | None]:
+class NamedTopic(Protocol):
+    """A topic in such a request. Each version has only one of the two fields."""
+
+    name: str
+    topic_id: TopicId | None
+
+
+def topic_names(topics: Iterable[NamedTopic], image: MetadataImage, *, by_id: bool) -> list[str | None]:
     """Returns the name of each topic of the request; None for an unknown topic id."""
-    return [str(topic.name) if hasattr(topic, "name") else image.topic_names.get(topic.topic_id) for topic in topics]
+    if not by_id:
+        return [topic.name for topic in topics]
+    return [None if topic.topic_id is None else image.topic_names.get(topic.topic_id) for topic in topics]

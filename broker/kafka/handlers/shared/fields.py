@@ -1,4 +1,4 @@
-"""Converts between kio's fields and our types: milliseconds, optional ids, and the values for "none". Pure."""
+"""Converts between the fields of Kafka's messages and our types: times, ids, and the values for "none". Pure."""
 
 from __future__ import annotations
 

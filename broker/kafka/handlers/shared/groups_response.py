@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from .....cluster.process.time_slice import TimeSlice
 from .....proto.errors import ErrorCode
@@ -15,13 +15,14 @@ Group = TypeVar("Group")
 
 async def encode_each(
     groups: Sequence[Group],
-    part_of: Callable[[Group], Any],
+    part_of: Callable[[Group], object],
     *,
+    version: int,
     flexible: bool,
     has_throttle_time: bool = True,
     error: ErrorCode | None = None,
 ) -> bytes:
-    """Encodes a response that consists of these groups and nothing else. `part_of` returns kio's object for one group.
+    """Encodes a response that consists of these groups and nothing else. `part_of` returns the part for one group.
 
     :param error: the error for the whole response, if the response has such a field.
     """
@@ -33,7 +34,7 @@ async def encode_each(
         result.int16(error)
     result.count(len(groups))
     for group in groups:
-        result.raw(encoded(part_of(group)))
+        result.raw(encoded(part_of(group), version))
         await time_slice.pause()
     result.tags(NO_TAGS)
     return result.getvalue()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from .....cluster.image import Endpoint, MetadataImage, PartitionImage, TopicImage
 from .....cluster.process.time_slice import TimeSlice
@@ -20,6 +20,9 @@ from .....proto.kafka_types import encoded_count, encoded_nullable_string
 from ...messages import response_writer
 from .authorized_operations import NOT_ASKED
 from .topic_view import LeaderView, alive_brokers, leader_of, offline_replicas
+
+if TYPE_CHECKING:
+    from ...typed.metadata import MetadataResponse
 
 _VARIANTS_MAX: Final = 12
 _WITHOUT_OPERATIONS: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.TOPIC_AUTHORIZATION_FAILED})
@@ -187,8 +190,8 @@ class EncodedTopics:
             await time_slice.pause()
         return encoded
 
-    def response(self, result: Any, topics: Iterable[bytes]) -> bytes:
-        """Encodes kio's `answer`, which has no topics, and inserts the encoded `topics`."""
+    def response(self, result: MetadataResponse, topics: Iterable[bytes]) -> bytes:
+        """Encodes `result`, which has no topics, and inserts the encoded `topics`."""
         empty = response_writer("metadata", self._version)(result)
         # Only fields of a fixed size follow the topics: authorized operations, the error, and empty tagged fields.
         behind = (4 if 8 <= self._version <= 10 else 0) + (2 if self._version >= 13 else 0) + len(self._tail)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Collection, Sequence
 from itertools import groupby
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import NONE_ID, TopicId, TopicIdPartition
 from .....proto.kafka_types import WireWriter
 from ....shares.delivery import Acknowledgement, AcknowledgeType
 from ...context import RequestContext
+from ...typed import share_acknowledge, share_fetch
 from .leader_hints import HINTED_ERRORS, LeaderHints
 from .share_sessions import FINAL_EPOCH, ShareSession
 
@@ -25,6 +26,8 @@ _NO_ERROR: Final = bytes(3)  # the code 0, and null for the message
 _LEADER: Final = struct.Struct(">iib")  # id, epoch, and the number of tagged fields
 _NO_LEADER: Final = _LEADER.pack(NONE_ID, NONE_ID, 0)
 
+ShareRequest = share_fetch.ShareFetchRequest | share_acknowledge.ShareAcknowledgeRequest
+_Batch = share_fetch.RequestAcknowledgementBatch | share_acknowledge.RequestAcknowledgementBatch
 Errors = dict[TopicIdPartition, ErrorCode]
 
 
@@ -35,7 +38,7 @@ class Refusal(NamedTuple):
     message: str | None = None
 
 
-def refusal_of(request: Any, context: RequestContext) -> Refusal | None:
+def refusal_of(request: ShareRequest, context: RequestContext) -> Refusal | None:
     """Returns why the request is refused, whatever its session is."""
     if not request.group_id:
         return Refusal(ErrorCode.INVALID_REQUEST, "the group id must not be empty")
@@ -46,33 +49,39 @@ def refusal_of(request: Any, context: RequestContext) -> Refusal | None:
     return None
 
 
-def resume_session(request: Any, context: RequestContext) -> ShareSession | ErrorCode:
+def resume_session(request: ShareRequest, context: RequestContext) -> ShareSession | ErrorCode:
     return context.broker.share_sessions.resume(
-        request.group_id, request.member_id, request.share_session_epoch, context.client, context.connection_id
+        request.group_id or "",
+        request.member_id or "",
+        request.share_session_epoch,
+        context.client,
+        context.connection_id,
     )
 
 
-def partition_of(topic: Any, number: int) -> TopicIdPartition:
-    return TopicIdPartition(topic.topic_id or _NO_TOPIC, number)
+def partition_of(topic_id: TopicId | None, number: int) -> TopicIdPartition:
+    return TopicIdPartition(topic_id or _NO_TOPIC, number)
 
 
 async def acknowledge(
-    request: Any, session: ShareSession, context: RequestContext, *, names_all: bool = False
+    request: ShareRequest, session: ShareSession, context: RequestContext, *, names_all: bool = False
 ) -> Errors:
     """Stores the acknowledgements.
 
     Returns the outcome for each partition that has some, or with `names_all` for each of the request. Closes the
     session if asked to.
     """
-    batches: dict[TopicIdPartition, list[Any]] = {}
+    batches: dict[TopicIdPartition, list[_Batch]] = {}
     for topic in request.topics:
         for entry in topic.partitions:
             if names_all or entry.acknowledgement_batches:
-                batches.setdefault(partition_of(topic, entry.partition_index), []).extend(entry.acknowledgement_batches)
+                batches.setdefault(partition_of(topic.topic_id, entry.partition_index), []).extend(
+                    entry.acknowledgement_batches
+                )
     errors: Errors = {}
     valid: dict[TopicIdPartition, list[Acknowledgement]] = {}
     for partition, of_partition in batches.items():
-        parsed = acknowledgements_of(of_partition, getattr(request, "is_renew_ack", False))
+        parsed = acknowledgements_of(of_partition, request.is_renew_ack)
         errors[partition] = ErrorCode.INVALID_REQUEST if parsed is None else _NONE
         if parsed:
             valid[partition] = parsed
@@ -83,7 +92,7 @@ async def acknowledge(
     return errors
 
 
-def acknowledgements_of(batches: Sequence[Any], may_renew: bool) -> list[Acknowledgement] | None:
+def acknowledgements_of(batches: Sequence[_Batch], may_renew: bool) -> list[Acknowledgement] | None:
     """Converts the batches.
 
     Returns None unless they ascend, and each has one valid type for all its offsets or one for each of them.

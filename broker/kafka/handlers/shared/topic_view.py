@@ -6,7 +6,7 @@ that is fenced, is hidden from them, and its replicas count as offline.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .....cluster.image import BrokerRegistration, Endpoint, MetadataImage, PartitionImage
 from .....proto.errors import ErrorCode
@@ -62,8 +62,3 @@ def offline_replicas(partition: PartitionImage, alive: dict[BrokerId, Endpoint])
         if replica not in alive:
             return tuple(replica for replica in partition.replicas if replica not in alive)
     return ()
-
-
-def broker_fields(image: MetadataImage, broker_id: BrokerId, endpoint: Endpoint) -> dict[str, Any]:
-    """Returns host, port and rack, under the field names that all responses use."""
-    return {"host": endpoint.host, "port": endpoint.port, "rack": image.brokers[broker_id].rack}

@@ -133,7 +133,7 @@ def test_no_kafka_api_tells_whether_a_hidden_topic_exists(name: str, tmp_path: P
     async def responses(client: KafkaClient, version: int, seed: int, topic: str) -> list[bytes]:
         kind = messages.request_class(name, version)
         message = message_of(kind, Random(seed), times_ms=5, texts=(topic,), numbers=NUMBERS)
-        if hasattr(message, "timeout") and name != "produce":
+        if "timeout" in message.__dataclass_fields__ and name != "produce":
             message = replace(message, timeout=timedelta(seconds=10))  # with less, controllers are not even asked
         client.send_body(name, version, encode(message), flexible=kind.__flexible__)  # type: ignore[attr-defined]
         last = client.send("api_versions", 0)

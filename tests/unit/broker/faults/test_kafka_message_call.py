@@ -15,7 +15,7 @@ from harness.kafka_messages import message_of
 from klamm.broker.faults.kafka_message_call import MessageCall
 from klamm.broker.faults.kafka_tree import _made, empty_response, walk
 from klamm.broker.kafka.decoder import without_none
-from klamm.broker.kafka.messages import class_name, request_class
+from klamm.broker.kafka.messages import class_name, request_class, response_class
 from klamm.broker.kafka.route import find_route
 from klamm.broker.kafka.table import APIS, Api
 from klamm.faults.api_errors import API_ERRORS, REQUEST_ERRORS
@@ -49,7 +49,7 @@ class Served:
 
     def __init__(self, name: str, version: int, request: Any, response: dict[str, Any] | None = None) -> None:
         route = find_route(BY_NAME[name].key, version)
-        self._kind = getattr(route.schema, class_name(name, "Response"))
+        self._kind = response_class(name, version)
         self._response = response
         self.handled: list[Any] = []
         request = message(request_class(name, version), request) if isinstance(request, dict) else request
@@ -174,6 +174,8 @@ def test_metadata_keeps_its_brokers_and_needs_a_topic() -> None:
         ("find_coordinator", 4, {"key_type": 1, "coordinator_keys": ["id"]}, None, {"transactional_id": "id"}),
         ("join_group", 9, {"group_id": "g"}, {"member_id": "new"}, {"group": "g", "member_id": "new"}),
         ("leave_group", 5, {"group_id": "g", "members": [{"member_id": "m"}]}, None, {"member_id": "m"}),
+        ("offset_fetch", 8, {"groups": [{"group_id": "g"}]}, None, {"group": "g"}),
+        ("add_partitions_to_txn", 4, {"transactions": [{"transactional_id": "id"}]}, None, {"transactional_id": "id"}),
         ("delete_groups", 2, {"groups_names": ["g"]}, None, {"group": "g", "partitions": ()}),
         ("end_txn", 5, {"transactional_id": "id"}, None, {"transactional_id": "id", "committed": False}),
         ("consumer_group_heartbeat", 1, {"member_epoch": -1}, None, {"membership": "leave"}),

@@ -22,6 +22,8 @@ from klamm.broker.access.unsent_responses import UnsentResponses
 from klamm.broker.kafka import connection, connection_limits, dispatch, route
 from klamm.broker.kafka.listener import KafkaListener
 from klamm.broker.kafka.table import APIS
+from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
+from klamm.broker.kafka.typed.sync_group import SyncGroupResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
 from klamm.cluster.settings.node_config import Address
@@ -57,7 +59,7 @@ class Parked:
 
     def __call__(self, request: Any, context: Any) -> Any:
         self.begun.append(request.member_id)
-        response = context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+        response = HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
         return response if request.member_id == "now" else self._wait(request.member_id, response)
 
     async def _wait(self, member: str, response: Any) -> Any:
@@ -283,7 +285,7 @@ def test_alternating_requests_keep_their_contexts_until_the_client_names_its_lib
 
     def handle(request: Any, context: Any) -> Any:
         seen.append(context)
-        return context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+        return HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
 
     async def test(served: Serving) -> None:
         async with served.client() as client:
@@ -303,7 +305,7 @@ def test_headers_may_have_no_client_id_or_tagged_fields() -> None:
 
     def handle(request: Any, context: Any) -> Any:
         seen.append((context.client_id, context.client_host, request.member_id))
-        return context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+        return HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
 
     async def test(served: Serving) -> None:
         body = b"\x02g\0\0\0\x01\x02m\0\0"
@@ -356,7 +358,7 @@ def test_plain_requests_may_not_be_as_large_as_produces(monkeypatch: pytest.Monk
 def test_a_request_names_its_connection_and_the_listener_knows_whether_that_is_open() -> None:
     def handle(request: Any, context: Any) -> Any:
         connection_ids.append(context.connection_id)
-        return context.schema.HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
+        return HeartbeatResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE)
 
     async def test(served: Serving) -> None:
         async with served.client() as stays:
@@ -509,8 +511,8 @@ def test_requests_of_all_connections_share_one_limit() -> None:
     size = 200_000
 
     def handle(request: Any, context: Any) -> Any:
-        return context.schema.SyncGroupResponse(
-            error_code=ErrorCode.NONE, assignment=request.assignments[0].assignment[:1]
+        return SyncGroupResponse(
+            throttle_time=_ZERO, error_code=ErrorCode.NONE, assignment=request.assignments[0].assignment[:1]
         )
 
     async def test(served: Serving) -> None:
@@ -545,7 +547,7 @@ def sync_group(size: int) -> bytes:
 
 
 def synced(request: Any, context: Any) -> Any:
-    return context.schema.SyncGroupResponse(error_code=ErrorCode.NONE, assignment=b"")
+    return SyncGroupResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE, assignment=b"")
 
 
 async def begin_request(stack: AsyncExitStack, served: Serving, size: int, host: str) -> KafkaClient:
@@ -654,7 +656,7 @@ def test_a_client_that_waits_while_begun_requests_hold_the_memory_is_not_closed(
 
     async def waits(request: Any, context: Any) -> Any:
         await go_on.wait()
-        return context.schema.SyncGroupResponse(error_code=ErrorCode.NONE, assignment=b"")
+        return SyncGroupResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE, assignment=b"")
 
     async def test(served: Serving) -> None:
         async with served.client() as innocent, served.client() as busy:
@@ -681,7 +683,7 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
 
     async def waits(request: Any, context: Any) -> Any:
         await go_on.wait()
-        return context.schema.SyncGroupResponse(error_code=ErrorCode.NONE, assignment=b"")
+        return SyncGroupResponse(throttle_time=_ZERO, error_code=ErrorCode.NONE, assignment=b"")
 
     async def test(served: Serving) -> None:
         listener = served.listener

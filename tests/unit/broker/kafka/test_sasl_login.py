@@ -24,6 +24,7 @@ from kafka.net.sasl.scram import ScramClient
 from klamm.broker.kafka import sasl_login, unauthenticated_limits
 from klamm.broker.kafka.connection import Connection
 from klamm.broker.kafka.messages import NO_THROTTLE
+from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.key_set import KeySet
@@ -82,7 +83,7 @@ class Requests:
 
     def heartbeat(self, request: Any, context: Any) -> Any:
         self.principals.append(context.client.principal)
-        return context.schema.HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
+        return HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
 
     def produce(self, frame: bytearray, position: int, context: Any) -> Any:
         self.principals.append(context.client.principal)
@@ -406,7 +407,7 @@ def test_a_client_that_has_logged_in_does_not_wait_for_the_logins_of_others() ->
 
         def note(request: Any, context: Any) -> Any:
             begun.append(sum(each._login._exchange is not None for each in served.listener.limits.connections))  # type: ignore[attr-defined]
-            return context.schema.HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
+            return HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
 
         with handlers(heartbeat=note):
             async with AsyncExitStack() as stack:

@@ -24,6 +24,7 @@ from harness.kafka_listener import HOST, Serving, handlers, run_as_a_broker_does
 from harness.metadata_cluster import MetadataCluster
 from klamm.broker.kafka import tls_acceptor
 from klamm.broker.kafka.messages import NO_THROTTLE
+from klamm.broker.kafka.typed.heartbeat import HeartbeatResponse
 from klamm.broker.listeners import KafkaConfig, ListenerConfig, ListenerSecurity
 from klamm.broker.replication.large_responses import BYTES_MAX, LargeResponses
 from klamm.broker.security.sasl.config import SaslConfig
@@ -119,7 +120,7 @@ def test_a_certificate_names_the_user(
 
     def heartbeat(request: Any, context: Any) -> Any:
         seen.append(context.client.principal)
-        return context.schema.HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
+        return HeartbeatResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.NONE)
 
     async def test(served: Serving) -> None:
         async with KafkaClient.connect(HOST, served.port, tls=client_tls(authority, certificate)) as client:

@@ -20,7 +20,7 @@ from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState, GroupType, LeaveRequest, LeavingMember
 from klamm.broker.groups.streams_config import StreamsGroupConfig
 from klamm.broker.kafka.context import RequestContext
-from klamm.broker.kafka.messages import class_name, response_schema
+from klamm.broker.kafka.messages import response_class
 from klamm.broker.security.identity import NOBODY
 from klamm.proto.command_pb2 import Command, CommandResponse, CreatedTopic, CreateTopicsResult
 from klamm.proto.errors import ErrorCode
@@ -75,11 +75,10 @@ class Handlers:
         return CommandResponse(create_topics=CreateTopicsResult(topics=topics))
 
     async def call(self, name: str, **fields: Any) -> Any:
-        schema = response_schema(name, self._version)
-        context = RequestContext(self._broker, NOBODY, self._version, "client", "/127.0.0.1", schema)
+        context = RequestContext(self._broker, NOBODY, self._version, "client", "/127.0.0.1")
         handler = importlib.import_module(f"klamm.broker.kafka.handlers.{name}")
         response = await handler.handle(request_of(name, self._version, **fields), context)
-        return over_the_wire(response, getattr(schema, class_name(name, "Response")))
+        return over_the_wire(response, response_class(name, self._version))
 
 
 @VERSIONS

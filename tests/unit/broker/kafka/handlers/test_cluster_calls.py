@@ -244,7 +244,7 @@ def test_only_the_version_of_the_metadata_is_raised(
     ("version", "field", "kind"),
     [
         (0, {"allow_downgrade": True}, 2),
-        (0, {"allow_downgrade": False}, 0),
+        (0, {"allow_downgrade": False}, 1),
         (1, {"upgrade_type": 1}, 1),
         (2, {"upgrade_type": 3}, 3),
     ],

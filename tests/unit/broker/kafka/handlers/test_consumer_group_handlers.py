@@ -12,7 +12,7 @@ from uuid import UUID
 import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import open_authorizer
-from harness.kafka_handlers import over_the_wire
+from harness.kafka_handlers import in_version, over_the_wire
 from klamm.broker.access.client_warnings import ClientWarnings
 from klamm.broker.groups.group_request import (
     ConsumerGroupHeartbeatRequest,
@@ -23,7 +23,7 @@ from klamm.broker.groups.group_request import (
 )
 from klamm.broker.kafka.context import RequestContext
 from klamm.broker.kafka.handlers.shared import authorized_operations
-from klamm.broker.kafka.messages import class_name, make, request_schema, response_schema
+from klamm.broker.kafka.messages import class_name, request_schema, response_class
 from klamm.broker.kafka.table import APIS
 from klamm.broker.security.identity import NOBODY
 from klamm.cluster.security.acls import ResourceType
@@ -57,16 +57,18 @@ def call(name: str, version: int, request: Any, groups: Groups) -> Any:
     broker: Any = SimpleNamespace(
         groups=groups, image=lambda: image, authorizer=open_authorizer(), client_warnings=ClientWarnings(FakeClock())
     )
-    context = RequestContext(broker, NOBODY, version, "client", "/127.0.0.1", response_schema(name, version))
+    context = RequestContext(broker, NOBODY, version, "client", "/127.0.0.1")
     response = asyncio.run(handler.handle(request, context))
-    return over_the_wire(response, getattr(context.schema, class_name(name, "Response")))
+    return over_the_wire(response, response_class(name, version))
 
 
 def heartbeat(version: int, **fields: Any) -> Any:
     kind = getattr(
         request_schema("consumer_group_heartbeat", version), class_name("consumer_group_heartbeat", "Request")
     )
-    return make(kind, **({"group_id": "g", "member_id": "m", "member_epoch": 3, "topic_partitions": None} | fields))
+    return in_version(
+        kind, **({"group_id": "g", "member_id": "m", "member_epoch": 3, "topic_partitions": None} | fields)
+    )
 
 
 @VERSIONS

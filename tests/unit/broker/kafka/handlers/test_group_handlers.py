@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import open_authorizer
-from harness.kafka_handlers import over_the_wire
+from harness.kafka_handlers import in_version, over_the_wire
 from klamm.broker.access.client_warnings import ClientWarnings
 from klamm.broker.groups.group_request import (
     DescribedGroup,
@@ -31,7 +31,7 @@ from klamm.broker.groups.group_request import (
 )
 from klamm.broker.kafka.context import RequestContext
 from klamm.broker.kafka.handlers.shared import authorized_operations
-from klamm.broker.kafka.messages import class_name, make, request_schema, response_schema
+from klamm.broker.kafka.messages import class_name, request_schema, response_class
 from klamm.broker.kafka.table import APIS
 from klamm.broker.security.identity import NOBODY
 from klamm.cluster.process import time_slice
@@ -97,9 +97,8 @@ def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]
         api_version=version,
         client_id="client",
         client_host="/127.0.0.1",
-        schema=response_schema(name, version),
     )
-    request = make(getattr(request_schema(name, version), class_name(name, "Request")), **fields)
+    request = in_version(getattr(request_schema(name, version), class_name(name, "Request")), **fields)
     handle: Callable[[Any, RequestContext], Any] = importlib.import_module(f"klamm.broker.kafka.handlers.{name}").handle
 
     async def main() -> Any:
@@ -107,7 +106,7 @@ def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]
         return await outcome if isinstance(outcome, Awaitable) else outcome
 
     response = asyncio.run(main())
-    return groups.asked, over_the_wire(response, getattr(context.schema, class_name(name, "Response")))
+    return groups.asked, over_the_wire(response, response_class(name, version))
 
 
 def versions(name: str) -> pytest.MarkDecorator:
@@ -240,8 +239,8 @@ def test_leave(version: int) -> None:
         return
     identity = request_schema("leave_group", version).MemberIdentity
     members = (
-        make(identity, member_id="m-1", group_instance_id=None, reason="enough"),
-        make(identity, member_id="", group_instance_id="i-2", reason=None),
+        in_version(identity, member_id="m-1", group_instance_id=None, reason="enough"),
+        in_version(identity, member_id="", group_instance_id="i-2", reason=None),
     )
     errors = [ErrorCode.NONE, ErrorCode.UNKNOWN_MEMBER_ID]
     asked, response = call("leave_group", version, Leavers(errors), group_id="g", members=members)

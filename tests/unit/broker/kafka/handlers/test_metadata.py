@@ -7,7 +7,7 @@ from typing import Any
 from uuid import UUID, uuid4
 
 import pytest
-from harness.kafka_handlers import Handlers, over_the_wire, versions_of
+from harness.kafka_handlers import Handlers, in_version, over_the_wire, versions_of
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
 from kio.schema.errors import ErrorCode as KafkaErrorCode
@@ -217,7 +217,7 @@ def described(schema: Any, version: int, cluster: MetadataCluster, topic: TopicI
             if len(replicas) < len(partition.replicas) and leader_id > 0:
                 error = error.REPLICA_NOT_AVAILABLE
         partitions.append(
-            messages.make(
+            in_version(
                 schema.MetadataResponsePartition,
                 error_code=KafkaErrorCode(int(error)),
                 partition_index=partition.partition,
@@ -228,7 +228,7 @@ def described(schema: Any, version: int, cluster: MetadataCluster, topic: TopicI
                 offline_replicas=offline_replicas(partition, alive),
             )
         )
-    return messages.make(
+    return in_version(
         schema.MetadataResponseTopic,
         error_code=NONE,
         name=topic.name,

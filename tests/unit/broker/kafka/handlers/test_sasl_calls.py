@@ -6,12 +6,12 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from harness.kafka_handlers import over_the_wire, versions_of
+from harness.kafka_handlers import in_version, over_the_wire, versions_of
 from hypothesis import given
 from hypothesis import strategies as st
 from kio.schema.errors import ErrorCode as KafkaErrorCode
 from klamm.broker.kafka.handlers import sasl_authenticate, sasl_handshake
-from klamm.broker.kafka.messages import class_name, make, response_schema
+from klamm.broker.kafka.messages import response_class
 from klamm.proto.errors import ErrorCode
 
 TEXTS = st.text(st.characters(exclude_categories=("Cs",)), max_size=200)
@@ -19,8 +19,7 @@ ERRORS = st.sampled_from([code for code in ErrorCode if code <= max(KafkaErrorCo
 
 
 def response(name: str, version: int, **values: Any) -> Any:
-    kind = getattr(response_schema(name, version), class_name(name, "Response"))
-    return make(kind, **values)
+    return in_version(response_class(name, version), **values)
 
 
 @pytest.mark.parametrize("version", versions_of("sasl_handshake"))

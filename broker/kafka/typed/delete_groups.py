@@ -1,0 +1,27 @@
+"""DeleteGroups (key 42), versions 0 to 3. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+from ....proto.errors import ErrorCode
+
+
+class DeleteGroupsRequest:
+    __slots__ = ()
+
+    groups_names: tuple[str, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class DeleteGroupsResponse:
+    throttle_time: timedelta
+    results: tuple[DeletableGroupResult, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class DeletableGroupResult:
+    group_id: str
+    error_code: ErrorCode
+    error_message: str | None = None  # version 3

@@ -1,0 +1,38 @@
+"""DeleteShareGroupOffsets (key 92), version 0. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from uuid import UUID
+
+from ....proto.errors import ErrorCode
+
+
+class DeleteShareGroupOffsetsRequest:
+    __slots__ = ()
+
+    group_id: str
+    topics: tuple[DeleteShareGroupOffsetsRequestTopic, ...]
+
+
+class DeleteShareGroupOffsetsRequestTopic:
+    __slots__ = ()
+
+    topic_name: str
+
+
+@dataclass(slots=True, kw_only=True)
+class DeleteShareGroupOffsetsResponse:
+    throttle_time: timedelta
+    error_code: ErrorCode
+    error_message: str | None = None
+    responses: tuple[DeleteShareGroupOffsetsResponseTopic, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class DeleteShareGroupOffsetsResponseTopic:
+    topic_name: str
+    topic_id: UUID | None
+    error_code: ErrorCode
+    error_message: str | None = None

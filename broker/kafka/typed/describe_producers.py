@@ -1,0 +1,51 @@
+"""DescribeProducers (key 61), version 0. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+from ....proto.errors import ErrorCode
+
+
+class DescribeProducersRequest:
+    __slots__ = ()
+
+    topics: tuple[TopicRequest, ...]
+
+
+class TopicRequest:
+    __slots__ = ()
+
+    name: str
+    partition_indexes: tuple[int, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class DescribeProducersResponse:
+    throttle_time: timedelta
+    topics: tuple[TopicResponse, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class TopicResponse:
+    name: str
+    partitions: tuple[PartitionResponse, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class PartitionResponse:
+    partition_index: int
+    error_code: ErrorCode
+    error_message: str | None = None
+    active_producers: tuple[ProducerState, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class ProducerState:
+    producer_id: int
+    producer_epoch: int
+    last_sequence: int = -1
+    last_timestamp: int = -1
+    coordinator_epoch: int
+    current_txn_start_offset: int = -1

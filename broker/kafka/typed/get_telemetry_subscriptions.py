@@ -1,0 +1,28 @@
+"""GetTelemetrySubscriptions (key 71), version 0. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from uuid import UUID
+
+from ....proto.errors import ErrorCode
+
+
+class GetTelemetrySubscriptionsRequest:
+    __slots__ = ()
+
+    client_instance_id: UUID | None
+
+
+@dataclass(slots=True, kw_only=True)
+class GetTelemetrySubscriptionsResponse:
+    throttle_time: timedelta
+    error_code: ErrorCode
+    client_instance_id: UUID | None
+    subscription_id: int
+    accepted_compression_types: tuple[int, ...] = ()
+    push_interval: timedelta
+    telemetry_max_bytes: int
+    delta_temporality: bool
+    requested_metrics: tuple[str, ...] = ()

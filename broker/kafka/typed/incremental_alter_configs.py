@@ -1,0 +1,45 @@
+"""IncrementalAlterConfigs (key 44), versions 0 to 1. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+from ....proto.errors import ErrorCode
+
+
+class IncrementalAlterConfigsRequest:
+    __slots__ = ()
+
+    resources: tuple[RequestAlterConfigsResource, ...]
+    validate_only: bool
+
+
+class RequestAlterConfigsResource:
+    __slots__ = ()
+
+    resource_type: int
+    resource_name: str
+    configs: tuple[RequestAlterableConfig, ...]
+
+
+class RequestAlterableConfig:
+    __slots__ = ()
+
+    name: str
+    config_operation: int
+    value: str | None
+
+
+@dataclass(slots=True, kw_only=True)
+class IncrementalAlterConfigsResponse:
+    throttle_time: timedelta
+    responses: tuple[AlterConfigsResourceResponse, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class AlterConfigsResourceResponse:
+    error_code: ErrorCode
+    error_message: str | None
+    resource_type: int
+    resource_name: str

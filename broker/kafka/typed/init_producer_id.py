@@ -1,0 +1,25 @@
+"""InitProducerId (key 22), versions 0 to 5. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+from ....proto.errors import ErrorCode
+
+
+class InitProducerIdRequest:
+    __slots__ = ()
+
+    transactional_id: str | None
+    transaction_timeout: timedelta
+    producer_id: int = -1  # versions 3 to 5
+    producer_epoch: int = -1  # versions 3 to 5
+
+
+@dataclass(slots=True, kw_only=True)
+class InitProducerIdResponse:
+    throttle_time: timedelta
+    error_code: ErrorCode
+    producer_id: int = -1
+    producer_epoch: int

@@ -1,0 +1,58 @@
+"""ShareGroupDescribe (key 77), version 1. Written by `make messages`; do not edit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from uuid import UUID
+
+from ....proto.errors import ErrorCode
+
+
+class ShareGroupDescribeRequest:
+    __slots__ = ()
+
+    group_ids: tuple[str, ...]
+    include_authorized_operations: bool
+
+
+@dataclass(slots=True, kw_only=True)
+class ShareGroupDescribeResponse:
+    throttle_time: timedelta
+    groups: tuple[DescribedGroup, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class DescribedGroup:
+    error_code: ErrorCode
+    error_message: str | None = None
+    group_id: str
+    group_state: str
+    group_epoch: int
+    assignment_epoch: int
+    assignor_name: str
+    members: tuple[Member, ...]
+    authorized_operations: int = -2147483648
+
+
+@dataclass(slots=True, kw_only=True)
+class Member:
+    member_id: str
+    rack_id: str | None = None
+    member_epoch: int
+    client_id: str
+    client_host: str
+    subscribed_topic_names: tuple[str, ...] = ()
+    assignment: Assignment
+
+
+@dataclass(slots=True, kw_only=True)
+class Assignment:
+    topic_partitions: tuple[TopicPartitions, ...]
+
+
+@dataclass(slots=True, kw_only=True)
+class TopicPartitions:
+    topic_id: UUID | None
+    topic_name: str
+    partitions: tuple[int, ...] = ()
