@@ -55,7 +55,9 @@ _CHANNEL: Final[Options] = (
 _FAST_RECONNECT: Final[Options] = (("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 250))
 
 WINDOW_BYTES: Final = 1024 * 1024
-"""How much gRPC accepts for a stream that is not being read."""
+"""The default window: how much gRPC accepts for a stream that is not being read."""
+WINDOW_BYTES_MAX: Final = 1024 * 1024 * 1024
+"""The largest window. HTTP/2 counts in 31 bits, and gRPC adds the message that is being read to the window."""
 _WINDOW_OPTION: Final = "grpc.http2.lookahead_bytes"
 
 # A connection may die silently, for example when a firewall forgets it. TCP alone would notice after a quarter of an
@@ -127,6 +129,19 @@ CLIENT_CALLS_MAX: Final = 40_000
 """The same for a server for clients. Each call takes about 30 KiB."""
 
 
+def window_for(receive_buffer_bytes: int) -> int:
+    """Returns the window in bytes for one of Kafka's settings for a receive buffer.
+
+    Such a setting can only raise the window. Kafka's defaults are about 100 KB, and -1 leaves the size to the kernel.
+    """
+    return min(max(WINDOW_BYTES, receive_buffer_bytes), WINDOW_BYTES_MAX)
+
+
+def _with_window(options: Options, window_bytes: int) -> Options:
+    """Replaces the window in the options. If an option is given twice, gRPC ignores the second value."""
+    return tuple((dict(options) | {_WINDOW_OPTION: window_bytes}).items())
+
+
 def _timeouts(setup_timeout_ms: int) -> Options:
     """Returns the options that depend on the round trip, for channels and servers. gRPC lets none of them grow."""
     return (
@@ -144,9 +159,14 @@ def client_channel(
     *more_options: tuple[str, Any],
     certificates: Certificates | None = None,
     setup_timeout_ms: int = SETUP_TIMEOUT_MS,
+    window_bytes: int = WINDOW_BYTES,
 ) -> grpc.aio.Channel:
-    """Opens a channel for a client. With `certificates` it uses TLS, and checks the name of the host."""
-    return _open(address, (*CLIENT_OPTIONS, *_timeouts(setup_timeout_ms), *more_options), certificates)
+    """Opens a channel for a client. With `certificates` it uses TLS, and checks the name of the host.
+
+    Each stream receives about `window_bytes` per round trip; see `window_for`.
+    """
+    options = _with_window(CLIENT_OPTIONS, window_bytes)
+    return _open(address, (*options, *_timeouts(setup_timeout_ms), *more_options), certificates)
 
 
 def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
@@ -167,8 +187,8 @@ def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grp
     return grpc.secure_channel(address, channel_credentials(stores, token), _expecting(name, options))
 
 
-def replica_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
-    return _to_node(address, network, NodeRole.BROKER, _REPLICA_OPTIONS)
+def replica_channel(address: str, network: NodeNetwork = TCP, *, window_bytes: int = WINDOW_BYTES) -> grpc.aio.Channel:
+    return _to_node(address, network, NodeRole.BROKER, _with_window(_REPLICA_OPTIONS, window_bytes))
 
 
 def peer_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
@@ -224,7 +244,7 @@ def broker_server(
     It passes compressed requests on as they are. The interceptor `MemoryGuard` decompresses them.
     """
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
-    options = dict(_SERVER) | {_WINDOW_OPTION: window_bytes}
+    options = dict(_with_window(_SERVER, window_bytes))
     if window_bytes < WINDOW_BYTES:
         # Otherwise, each connection keeps a read buffer about as large as its requests, even while it is idle.
         options["grpc.experimental.tcp_max_read_buffer_size"] = window_bytes

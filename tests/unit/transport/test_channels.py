@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import struct
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -174,6 +175,37 @@ def test_a_server_for_nodes_carries_out_a_bounded_number_of_calls(
                 while not await is_served(stub):
                     pass
         await server.stop(None)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("buffer_bytes", "window_bytes"), [(-1, 1 << 20), (102_400, 1 << 20), (8 << 20, 8 << 20), (2**31 - 1, 1 << 30)]
+)
+def test_a_receive_buffer_only_raises_the_window(buffer_bytes: int, window_bytes: int) -> None:
+    assert channels.window_for(buffer_bytes) == window_bytes
+
+
+@pytest.mark.parametrize("open_channel", [channels.client_channel, channels.replica_channel])
+@pytest.mark.parametrize("window_bytes", [channels.WINDOW_BYTES, channels.WINDOW_BYTES_MAX])
+def test_a_channel_announces_its_window(open_channel: Callable[..., grpc.aio.Channel], window_bytes: int) -> None:
+    async def main() -> None:
+        settings = asyncio.get_running_loop().create_future()
+
+        async def read_settings(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            await reader.readexactly(len(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+            frame_header = await reader.readexactly(9)
+            payload = await reader.readexactly(int.from_bytes(frame_header[:3]))
+            writer.close()
+            if not settings.done():
+                settings.set_result(dict(struct.iter_unpack(">HI", payload)))
+
+        async with await asyncio.start_server(read_settings, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            async with open_channel(f"127.0.0.1:{port}", window_bytes=window_bytes) as channel:
+                channel.get_state(try_to_connect=True)
+                initial_window_size = 4  # RFC 9113, section 6.5.2
+                assert (await asyncio.wait_for(settings, 20))[initial_window_size] == window_bytes
 
     asyncio.run(main())
 
