@@ -23,7 +23,7 @@ from simulator.administration import operate
 from simulator.damage.faults import DAMAGE_FAULTS
 from simulator.disk_moves import LOG_DIRS, move_to_disk
 from simulator.ledger import Place
-from simulator.machine.network import End
+from simulator.machine.network import End, Impairment
 from simulator.machine.process import Process
 from simulator.throttles import throttle, unthrottle
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
@@ -31,6 +31,10 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, N
 Inject = Callable[[ClusterWorld, Random], Awaitable[None] | None]
 TOPICS: Final = ("t", "compacted")
 CLEAN_MARKER: Final = "/simulated/broker/.kafka_cleanshutdown"
+
+_NARROW_BYTES_PER_S: Final = (2_000, 10_000, 50_000)
+_LARGEST_BYTES: Final = (150, 400, 1_400)
+"""The records of a run are tiny, so the limits of its links are tiny too."""
 
 
 def image_of(world: ClusterWorld) -> MetadataImage:
@@ -249,9 +253,7 @@ def isolate(world: ClusterWorld, random: Random) -> None:
 
 def cut_controllers(world: ClusterWorld, random: Random) -> None:
     """Cuts a leading broker off from all controllers; it still reaches its followers."""
-    image = image_of(world)
-    leaders = [world.brokers[p.leader] for _, p in image.partitions() if p.leader is not None]
-    victim = random.choice(leaders or list(world.brokers.values()))
+    victim = _some_leader(world, random)
     for controller in world.controllers.values():
         _cut_both(world, victim, controller)
 
@@ -266,9 +268,7 @@ def _left_behind(world: ClusterWorld) -> BrokerNode | None:
 
 def leave_behind(world: ClusterWorld, random: Random) -> None:
     """Cuts a leader off from all other nodes and from the clients. Another leader takes over without its knowledge."""
-    image = image_of(world)
-    leaders = [world.brokers[p.leader] for _, p in image.partitions() if p.leader is not None]
-    victim = random.choice(leaders or list(world.brokers.values()))
+    victim = _some_leader(world, random)
     for other in world.nodes:
         if other is not victim:
             _cut_both(world, victim, other)
@@ -364,6 +364,77 @@ def reset(world: ClusterWorld, random: Random) -> None:
     for end in random.sample(found, min(len(found), random.choice((1, 3, 10)))):
         world.transcript.note(f"reset {end.process} {end.peer.process}")
         world.network.reset(end)
+
+
+def _links(one: str, others: Iterable[str], random: Random) -> list[tuple[str, str]]:
+    """The links between one host and others: usually in both directions, and otherwise all in the same one."""
+    directions = random.choice((slice(0, 2), slice(0, 2), slice(0, 1), slice(1, 2)))
+    return [link for other in others for link in [(one, other), (other, one)][directions]]
+
+
+def _impair(world: ClusterWorld, links: Iterable[tuple[str, str]], **limits: int) -> None:
+    for source, target in links:
+        world.transcript.note(f"impair {source} {target} {limits}")
+        world.network.impair(source, target, Impairment(**limits))
+
+
+def _cut(world: ClusterWorld, links: Iterable[tuple[str, str]]) -> None:
+    for source, target in links:
+        world.transcript.note(f"cut_one_way {source} {target}")
+        world.network.cut(source, target)
+
+
+def _some_leader(world: ClusterWorld, random: Random) -> BrokerNode:
+    partitions = (partition for _, partition in image_of(world).partitions())
+    leaders = [world.brokers[partition.leader] for partition in partitions if partition.leader is not None]
+    return random.choice(leaders or list(world.brokers.values()))
+
+
+def _other_hosts(nodes: Iterable[Node], node: Node) -> list[str]:
+    return [other.host for other in nodes if other is not node]
+
+
+def narrow_node(world: ClusterWorld, random: Random) -> None:
+    """Narrows the links of one node to all others."""
+    node = random.choice(world.nodes)
+    links = _links(node.host, _other_hosts(world.nodes, node), random)
+    _impair(world, links, bytes_per_s=random.choice(_NARROW_BYTES_PER_S))
+
+
+def narrow_client(world: ClusterWorld, random: Random) -> None:
+    """Narrows the links of one client to all brokers."""
+    if clients := world.clients():
+        links = _links(random.choice(clients).host, [broker.host for broker in world.brokers.values()], random)
+        _impair(world, links, bytes_per_s=random.choice(_NARROW_BYTES_PER_S))
+
+
+def lose_large_from_leader(world: ClusterWorld, random: Random) -> None:
+    """Loses the large messages that a leader sends to the other brokers."""
+    leader = _some_leader(world, random)
+    links = [(leader.host, other) for other in _other_hosts(world.brokers.values(), leader)]
+    _impair(world, links, largest_bytes=random.choice(_LARGEST_BYTES))
+
+
+def lose_large(world: ClusterWorld, random: Random) -> None:
+    """Loses the large messages between one node and some others."""
+    node = random.choice(world.nodes)
+    others = _other_hosts(world.nodes, node)
+    links = _links(node.host, random.sample(others, random.choice((1, 2, len(others)))), random)
+    _impair(world, links, largest_bytes=random.choice(_LARGEST_BYTES))
+
+
+def cut_active_from_brokers(world: ClusterWorld, random: Random) -> None:
+    """Cuts the active controller off from some brokers. They still reach the other controllers."""
+    if (active := _active(world)) is not None:
+        hosts = [broker.host for broker in world.brokers.values()]
+        _cut(world, _links(active.host, random.sample(hosts, random.randint(1, len(hosts))), random))
+
+
+def cut_each_controller(world: ClusterWorld, random: Random) -> None:
+    """Cuts each controller off from another broker, so that none of them reaches all."""
+    brokers = random.sample(list(world.brokers.values()), len(world.controllers))
+    for controller, broker in zip(world.controllers.values(), brokers, strict=True):
+        _cut(world, _links(controller.host, [broker.host], random))
 
 
 def reconnect(world: ClusterWorld, _: Random) -> None:
@@ -617,6 +688,7 @@ FAULTS: Final[dict[str, Inject]] = {
         ),
         *(min_isr, retention, compaction, add_partitions, add_broker, create_topic, delete_topic, calm),
         *(uneven, cut_one_follower, delete_records, disks_full, forbid, permit, throttle, unthrottle),
+        *(narrow_node, narrow_client, lose_large_from_leader, lose_large, cut_active_from_brokers, cut_each_controller),
         move_to_disk,
         *DAMAGE_FAULTS,
     )

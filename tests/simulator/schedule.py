@@ -146,6 +146,17 @@ SLOW_LINKS: Final = 0.06
 """The share of the runs without damage in which all links between nodes are slow."""
 SLOW_LINK_SETTINGS: Final[Mapping[int, Mapping[str, str]]] = {400: {}, 1_200: {"broker.session.timeout.ms": "10000"}}
 """Round trips in ms, each with all that the controllers need for it (docs/operations/troubleshooting.md)."""
+BAD_LINKS: Final = (
+    "narrow_node",
+    "narrow_client",
+    "lose_large_from_leader",
+    "lose_large",
+    "cut_active_from_brokers",
+    "cut_active_from_brokers",
+    "cut_each_controller",
+    "cut_one_way",
+)
+"""The faults of links that still carry something. Only the world `links` has them."""
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -298,6 +309,23 @@ def with_slow_links(plan: Plan, round_trip_ms: int) -> Plan:
         broker_settings=brokers,
         controller_settings={**controllers, **SLOW_LINK_SETTINGS[round_trip_ms]},
     )
+
+
+def with_bad_links(plan: Plan) -> Plan:
+    """Adds faults of `BAD_LINKS`. The last one lasts long enough for the cluster to work around it, or to fail to."""
+    random = Random(f"{plan.seed} bad links")
+    kept_ms = random.choice((0, 1_500, 3_000))
+    faults = [fault for fault in plan.faults if fault.at_ms < kept_ms]
+    at_ms = 300
+    for _ in range(random.choice((1, 1, 2, 3))):
+        at_ms += random.choice(_PAUSES_MS)
+        faults.append(Fault(at_ms, random.choice(BAD_LINKS), random.getrandbits(32)))
+    if random.random() < 0.3:  # a broker has to catch up over these links
+        faults.append(Fault(at_ms, "kill_broker", random.getrandbits(32)))
+        faults.append(Fault(at_ms + 1_500, "restart", random.getrandbits(32)))
+    faults.append(Fault(at_ms + random.choice((1_500, 4_000, LASTING_MS)), "calm", 0))
+    faults.sort(key=lambda fault: fault.at_ms)
+    return replace(plan, faults=tuple(faults))
 
 
 def with_bucket(plan: Plan) -> Plan:

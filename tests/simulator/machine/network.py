@@ -2,6 +2,9 @@
 
 A connection keeps TCP's promise: messages arrive once and in order, or the connection breaks. While one direction is
 cut, its messages wait. After the keepalive time-out each end closes the connection independently.
+
+A link can also be narrow, so that a message takes time in proportion to its size, or lose large messages, as after a
+wrong MTU. TCP would send such a message again and again, so it holds up its connection like a cut. Others still work.
 """
 
 from __future__ import annotations
@@ -9,9 +12,11 @@ from __future__ import annotations
 import asyncio
 import errno
 import hashlib
+import math
 import struct
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
@@ -32,6 +37,15 @@ RESET: Final = "connection reset by peer"
 Accept = Callable[["End"], None]
 
 
+@dataclass(slots=True)
+class Impairment:
+    """What is wrong with the link from one host to another, apart from a cut."""
+
+    bytes_per_s: float = math.inf
+    largest_bytes: float = math.inf
+    sending: set[Way] = field(default_factory=set)  # the connections that share `bytes_per_s` at the moment
+
+
 class Way:
     """One direction of a connection."""
 
@@ -41,7 +55,9 @@ class Way:
         self._label = f"{source.host}:{source.port}>{target.host}:{target.port}@".encode()
         self._under_way: deque[tuple[float, Any, bool]] = deque()
         self._last_s = 0.0
+        self._link = (source.host, target.host)
         self._timer: _Handle | None = None
+        self._stall_timer: _Handle | None = None
 
     def send(self, message: Any, *, last: bool = False) -> None:
         network = self._network
@@ -60,14 +76,36 @@ class Way:
         self._last_s = max(self._last_s, when_s)
 
     def go_on(self) -> None:
-        """Sets the timer for the next message, unless the direction is cut."""
-        if self._timer is None and self._under_way and not self._network.is_cut(self._source.host, self._target.host):
-            due = max(self._under_way[0][0], self._network.loop.now_s)
-            self._timer = self._network.loop.call_at(due, self._arrive, context=self._target.process.context)
+        """Sets the timer for the next message, unless the direction is cut or loses that message."""
+        network = self._network
+        if self._timer is not None or not self._under_way or network.is_cut(*self._link):
+            return
+        now = network.loop.now_s
+        due, message, _ = self._under_way[0]
+        impairment = network.impairments.get(self._link)
+        if impairment is not None:
+            if _size_of(message) > impairment.largest_bytes:
+                self._stall()
+                return
+            impairment.sending.add(self)
+            due = max(due, now + _size_of(message) * len(impairment.sending) / impairment.bytes_per_s)
+        self._timer = network.loop.call_at(max(due, now), self._arrive, context=self._target.process.context)
+
+    def begin_again(self) -> None:
+        """Sends the next message from its start, because the link has changed."""
+        for timer in (self._timer, self._stall_timer):
+            if timer is not None:
+                timer.cancel()
+        self._timer = None
+        self._stall_timer = None
+        self.go_on()
 
     def _arrive(self) -> None:
         self._timer = None
-        if self._network.is_cut(self._source.host, self._target.host):
+        impairment = self._network.impairments.get(self._link)
+        if impairment is not None:
+            impairment.sending.discard(self)
+        if self._network.is_cut(*self._link):
             return
         now, under_way, target = self._network.loop.now_s, self._under_way, self._target
         while under_way and under_way[0][0] <= now:
@@ -76,8 +114,18 @@ class Way:
                 target.broken(message)
             elif target.open:
                 target.on_message(message)
-        if under_way:
-            self.go_on()
+            if impairment is not None:
+                break  # the next message needs its own time, and may be too large
+        self.go_on()
+
+    def _stall(self) -> None:
+        if self._stall_timer is None:
+            loop = self._network.loop
+            self._stall_timer = loop.call_at(loop.now_s + KEEPALIVE_S, self._give_up)
+
+    def _give_up(self) -> None:
+        self._network.time_out(self._source)
+        self._network.time_out(self._target)
 
 
 class End:
@@ -128,6 +176,7 @@ class Network:
         self.delays_ms: tuple[float, ...] = (0.2, 0.2, 0.5, 1.0)
         self.slow_hosts: dict[str, float] = {}  # additional delay for all messages of a host, in ms
         self.between_nodes_ms = 0.0  # additional delay for all messages from one node to another
+        self.impairments: dict[tuple[str, str], Impairment] = {}  # by source and target
         self._cut: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], tuple[Process, Accept]] = {}
         self._ends: dict[End, None] = {}
@@ -194,18 +243,38 @@ class Network:
         self._cut.add((source, target))
         self.loop.call_at(self.loop.time() + KEEPALIVE_S, self._give_up, source, target)
 
+    def impair(self, source: str, target: str, impairment: Impairment) -> None:
+        """Narrows the link from `source` to `target`, or makes it lose large messages, until it is reconnected."""
+        self.impairments[source, target] = impairment
+        self._begin_again({(source, target)})
+
     def reconnect(self, ways: Iterable[tuple[str, str]] | None = None) -> None:
-        """Opens these directions again; None: all."""
-        self._cut.difference_update(tuple(self._cut) if ways is None else ways)
+        """Opens and repairs these directions again; None: all."""
+        links = {*self._cut, *self.impairments} if ways is None else set(ways)
+        self._cut -= links
+        repaired = links & self.impairments.keys()
+        for link in repaired:
+            del self.impairments[link]
+        self._begin_again(repaired)
         for end in list(self._ends):
             end.way.go_on()
+
+    def _begin_again(self, links: set[tuple[str, str]]) -> None:
+        for end in list(self._ends):
+            if (end.host, end.peer.host) in links:
+                end.way.begin_again()
 
     def _give_up(self, source: str, target: str) -> None:
         if not self.is_cut(source, target):
             return
         for end in list(self._ends):
-            if {end.host, end.peer.host} == {source, target} and end.open and not end.patient:
-                self.loop.call_soon(end.broken, "keepalive watchdog timeout", context=end.process.context)
+            if {end.host, end.peer.host} == {source, target}:
+                self.time_out(end)
+
+    def time_out(self, end: End) -> None:
+        """Closes an end whose keepalive has had no answer."""
+        if end.open and not end.patient:
+            self.loop.call_soon(end.broken, "keepalive watchdog timeout", context=end.process.context)
 
     def reset(self, end: End) -> None:
         """Breaks a connection. Both ends learn of it at once, and messages in flight are lost."""
@@ -252,6 +321,12 @@ class Network:
     def connections(self) -> list[End]:
         """The client's end of each open connection."""
         return [end for end in self._ends if end.open and end.peer.open and end.port >= 40_000]
+
+
+def _size_of(message: Any) -> int:
+    """The bytes that a message carries, without those of its framing."""
+    parts = message if type(message) is tuple else (message,)
+    return sum(len(part) for part in parts if isinstance(part, bytes | bytearray | memoryview))
 
 
 def _ignore(_: Any) -> None:

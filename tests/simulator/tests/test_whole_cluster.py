@@ -30,6 +30,11 @@ def test_every_rule_holds_while_everything_fails(seed: int) -> None:
     assert outcome.acked
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_every_rule_holds_on_bad_links(seed: int) -> None:
+    WORLDS["links"].play(seed)
+
+
 @pytest.mark.job("tools")
 @pytest.mark.interpreted
 def test_the_command_runs_seeds_in_worker_processes() -> None:

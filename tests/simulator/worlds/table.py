@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from simulator.oracles.breach import Breach
 from simulator.run import run_plan
-from simulator.schedule import Plan, draw_mixed
+from simulator.schedule import Plan, draw, draw_mixed, with_bad_links
 from simulator.worlds import (
     bucket,
     changing_quorum,
@@ -70,6 +70,7 @@ def _play_quorum(seed: int) -> list[str]:
 
 WORLDS: Final = {
     "cluster": World(lambda seed: play_plan(draw_mixed(seed))),
+    "links": World(lambda seed: play_plan(with_bad_links(draw(seed)))),
     "transactions": World(lambda seed: transactions.play(seed).story, rate=2),
     "streams": World(lambda seed: streams_group.play(seed).story),
     "share": World(lambda seed: shares.play(seed).story),

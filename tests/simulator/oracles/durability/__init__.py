@@ -310,6 +310,7 @@ class DurabilityOracle:
         node, network = self._world.brokers[broker_id], self._world.network
         if not (node.serving and image.is_active(broker_id) and node.epoch == image.brokers[broker_id].broker_epoch):
             return False
-        is_disturbed = bool(network.slow_hosts) or any(node.host in link for link in network._cut)
+        bad_links = (*network._cut, *network.impairments)
+        is_disturbed = bool(network.slow_hosts) or any(node.host in link for link in bad_links)
         is_failed = any(each.failure is not None or each.log.failure is not None for each in replicas(node))
         return node.process is not None and not node.process.paused and not is_disturbed and not is_failed

@@ -41,6 +41,7 @@ class Health:
         self._damaged = damaged
         self._states: dict[str, _State] = {}
         self._cuts: set[tuple[str, str]] = set()
+        self._impaired_links: set[tuple[str, str]] = set()
         self._slow_ms: dict[str, float] = {}
         self._changed_s: dict[str | tuple[str, str], float] = {}  # of hosts, and of links in both directions
         self.clients: list[str] = []
@@ -62,6 +63,10 @@ class Health:
             for source, target in network._cut ^ self._cuts:
                 self._change_link(source, target, now_s)
             self._cuts = set(network._cut)
+        if network.impairments.keys() != self._impaired_links:
+            for source, target in network.impairments.keys() ^ self._impaired_links:
+                self._change_link(source, target, now_s)
+            self._impaired_links = set(network.impairments)
         for node in world.nodes:
             self._note(node.host, node.process, is_impaired=self._is_impaired(node))
         clients = world.clients()
@@ -81,9 +86,11 @@ class Health:
         return self.unchanged_since_s(*hosts)
 
     def unchanged_since_s(self, *hosts: str) -> float:
-        """When a fault of these hosts, or of a link between them, last began or ended. NEVER if one is slow: it is
-        neither absent nor reliable."""
+        """When a fault of these hosts, or of a link between them, last began or ended. NEVER if a host is slow or a
+        link is impaired: they are neither absent nor reliable."""
         if self._slow_ms and any(host in self._slow_ms for host in hosts):
+            return NEVER
+        if any(source in hosts and target in hosts for source, target in self._impaired_links):
             return NEVER
         changed_s = self._changed_s
         return max(changed_s.get(each, 0.0) for each in (*hosts, *combinations(hosts, 2)))
