@@ -188,7 +188,7 @@ class BrokerComponents:
             config.node_id, lambda: lifecycle.silent_s, self.image, config.network, lambda: lifecycle.session_timeout_ms
         )
         for manager in self._log_dirs.managers:
-            manager.disk.on_change = self.lifecycle.send_heartbeat
+            manager.disk.add_listener(self.lifecycle.send_heartbeat)
 
     def _build_replication(self, log_dir_lost: bool) -> None:
         config = self._config
@@ -212,13 +212,13 @@ class BrokerComponents:
             on_fatal=self._fail,
             in_touch=lambda: self.lifecycle.is_in_touch,
             full_brokers=lambda: self.lifecycle.full_brokers,
+            send_heartbeat=self.lifecycle.send_heartbeat,
             verifier=self.transactions.verifier,
             transport=GrpcReplicaTransport(config.network),
         )
         for kind, note in config.openings.items() if config.worker_of is None else ():
             self.replica_manager.partitions.problems.report("", NONE_ID, kind, note)
         partitions = self.replica_manager.partitions
-        partitions.leaderless.on_unsent = self.lifecycle.send_heartbeat
         probe = partial(probe_repeatedly, network=config.network, timeouts=GrowingTimeouts())
         self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.unconnected_leaders, probe)
 
@@ -227,9 +227,10 @@ class BrokerComponents:
         log_dirs = self._log_dirs
         folders = [manager.folder for manager in log_dirs.working]
         self.metadata_store = MetadataStore(file_system, *folders)
-        log_dirs.on_failure += (self.metadata_store.leave_out, lambda _: self.lifecycle.send_heartbeat())
+        log_dirs.add_failure_listener(self.metadata_store.leave_out)
+        log_dirs.add_failure_listener(lambda _: self.lifecycle.send_heartbeat())
         if log_dirs.failures:
-            log_dirs.former_replicas = read_replicas(file_system, folders, config.node_id)
+            log_dirs.note_former_replicas(read_replicas(file_system, folders, config.node_id))
         self.metadata = MetadataFollower(
             self.controller,
             self._on_metadata,

@@ -49,8 +49,7 @@ class Movers(MoverHost):
         self._is_stopped = False
         forwarder.service.handlers["moved"] = self._delete_moved
         forwarder.service.handlers["measure"] = self._measure
-        replicas.inbox_refusal = self._inbox_refusal
-        replicas.admit_retry = self._admit_retry
+        replicas.attach_delays(self)
 
     @property
     def all(self) -> Collection[Mover]:
@@ -123,11 +122,13 @@ class Movers(MoverHost):
             self._backlogs[inbox] = Backlog(self.forwarder, target_name(inbox), self._waiting_bytes_max)
         return self._backlogs[inbox]
 
-    def _admit_retry(self, topic: str, size_bytes: int) -> bool:
+    def admit_retry(self, topic: str, size_bytes: int) -> bool:
+        """See `DelayListener`."""
         # A broker that is shutting down still serves its workers, but must not start to measure a backlog.
         return self._is_stopped or self._ensure_backlog(topic + INBOX_SUFFIX).admit_retry(size_bytes)
 
-    def _inbox_refusal(self, inbox: str) -> str:
+    def inbox_refusal(self, inbox: str) -> str:
+        """See `DelayListener`."""
         backlog = self._backlogs.get(inbox)
         return "" if backlog is None else backlog.refusal()
 

@@ -260,7 +260,7 @@ class LogDamage:
         """Sets the ranges of a segment."""
         known = set(segment.damage)
         start = self._bounds()[0]
-        segment.damage = tuple(ranges)
+        segment.set_damage(ranges)
         self.any = self.any or bool(segment.damage)
         changed = (damaged for damaged in segment.damage if damaged not in known and _is_visible(damaged, start))
         new = [damaged for damaged in changed if not any(_covers(old, damaged) for old in known)]
@@ -308,7 +308,7 @@ class LogDamage:
         """Shortens the damaged ranges after the log was truncated."""
         if self.any:
             segment = self._segments.active
-            segment.damage = tuple(
+            segment.set_damage(
                 replace(damaged, end_offset=min(damaged.end_offset, end_offset)) for damaged in segment.damage
             )
             self.save_if_possible()
@@ -357,7 +357,7 @@ class LogDamage:
         self.lose_state(findings.producers_unknown_from, findings.aborts_unknown)
         for damaged in findings.ranges:
             segment = self._segments.containing(damaged.segment)
-            segment.lacks_timestamps = True
+            segment.indexed_with_damage()
             others = [old for old in segment.damage if not _overlap(old, damaged)]
             self.record(segment, sorted([*others, damaged], key=lambda damaged: damaged.first_offset))
         self.save_if_possible()
@@ -384,7 +384,8 @@ class LogDamage:
         for number in numbers[4:]:
             offset = max(number, ~number)
             if start <= offset < end:
-                self._segments.containing(offset).lacks_timestamps |= number < 0
+                if number < 0:
+                    self._segments.containing(offset).indexed_with_damage()
                 self.examine(offset)
 
     def save(self) -> None:

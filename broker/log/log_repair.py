@@ -235,7 +235,7 @@ class LogRepair:
         if not fits or damaged.reason == UNREADABLE or piece.first_offset < segment.base_offset:
             return False
         if not damaged.position:
-            segment.first_batch = b""  # a write that fails may leave the old one or the new one
+            segment.forget_first_batch()  # a write that fails may leave the old one or the new one
         try:
             write_all(self._log.storage.file_system, segment.descriptor(), piece.records, damaged.position)
             if segment.pread(damaged.position, size) != piece.records:
@@ -249,7 +249,7 @@ class LogRepair:
         self._log.damage.record(segment, ranges)
         segment.forget_first_timestamp()
         if not damaged.position:
-            segment.first_batch = piece.records[:HEADER_SIZE]
+            segment.first_batch_written(piece.records)
         if not segment.is_indexed(piece.records, damaged.position):
             self._reader.rebuild_indexes(segment, "it was made while batches were damaged", was_damaged=False)
         return True
@@ -261,7 +261,7 @@ class LogRepair:
         others = [other for other in segment.damage if other != damaged]
         if not damaged.position:
             segment.create()
-            segment.size = 0
+            segment.file_ends_at(0)
         else:
             self._reader.load_indexes(segment)
             segment.cut_at(damaged.position, damaged.first_offset)
@@ -306,8 +306,8 @@ class LogRepair:
         else:
             segment.create()
             log.segments.insert(segment)
-            previous.damage = tuple(damaged for damaged in previous.damage if damaged != missing)
-        segment.damage = (DamagedRange(base_offset, missing.end_offset, base_offset, 0, 0, missing.reason),)
+            previous.set_damage(damaged for damaged in previous.damage if damaged != missing)
+        segment.set_damage([DamagedRange(base_offset, missing.end_offset, base_offset, 0, 0, missing.reason)])
         return segment
 
     async def _copy(self, old: Segment, patch: Patch, now_ms: int) -> bool:
@@ -356,10 +356,9 @@ class LogRepair:
             new.rename_files("")
             new.adopt(log.storage.pool)
             log.invalidate_reads()
-            new.damage = old.damage
+            new.set_damage(old.damage)
             log.segments.replace([old], new)
-            old.removed = True
-            old.close_file()
+            old.retire()
             log.damage.record(new, ranges)
             await self._sync(new)
         finally:

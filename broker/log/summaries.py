@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 
-from ...cluster.process.file_system import remove_if_present, write_all
+from ...cluster.process.file_system import write_all
 from ...proto.records.batch import HEADER_SIZE
 from .damage import LogDamage
 from .errors import CorruptFileError
@@ -100,8 +100,7 @@ class Summaries:
         data = summary.encode()
         try:
             descriptor = file_system.open(segment.summary_path, create=True)
-            segment.summary = summary  # even if a later step fails: a truncation must remove the file
-            segment.first_batch = summary.first_batch
+            segment.summary_written(summary)  # even if a later step fails: a truncation must remove the file
             try:
                 write_all(file_system, descriptor, data, 0)
                 file_system.truncate(descriptor, len(data))
@@ -121,8 +120,7 @@ class Summaries:
                     raise CorruptFileError(f"{segment.summary_path} is an older one")
             except CorruptFileError as error:
                 self._storage.note_rebuilt(error, "memory")
-                remove_if_present(self._storage.file_system, segment.summary_path)
-                segment.summary = None
+                segment.remove_summary()
         if segment is not self._segments.active:
             self.write(segment)
 

@@ -108,10 +108,8 @@ def _append(partition: Partition, leader: LeaderReplica, request: CopyAppend) ->
     except KafkaStorageError as error:
         partition.suspend(error)
         raise
-    leader.produced_batches += len(headers)
-    partition.traffic.produces += 1
-    partition.traffic.bytes_in += len(batches)
-    partition.traffic.messages_in += sum(header.record_count for header in headers)
+    leader.count_copied(len(headers))
+    partition.traffic.produced(len(batches), sum(header.record_count for header in headers))
 
 
 def _stamp(batches: bytearray, end_offset: int, leader_epoch: LeaderEpoch) -> list[RecordBatchHeader]:

@@ -135,7 +135,7 @@ class Reader:
         for request, outcome in zip(fetch.partitions, outcomes, strict=True):
             partition = self._partitions.get(request.topic, request.partition)
             if partition is not None:
-                partition.traffic.bytes_out -= len(outcome.records)
+                partition.traffic.not_sent(len(outcome.records))
 
     def _confirmation(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """Starts to confirm the leadership of each partition in which the consumer is past the log end.
@@ -269,7 +269,7 @@ class Reader:
         aborted: Sequence[AbortedTransaction] | None = () if fetch.read_committed else None
         has_room = min_one_batch or (left_bytes > 0 and request.partition_max_bytes > 0)
         if request.fetch_offset >= end_offset or not has_room:
-            partition.traffic.fetches += 1
+            partition.traffic.fetched(0)
             return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted)
         try:
             records, aborted = _records(
@@ -296,8 +296,7 @@ class Reader:
         except KafkaError as error:
             partition.traffic.fetch_failed()
             return _fetch_outcome(partition, high_watermark, last_stable_offset, error.error_code, str(error))
-        partition.traffic.fetches += 1
-        partition.traffic.bytes_out += len(records)
+        partition.traffic.fetched(len(records))
         return FetchOutcome(_NO_ERROR, "", high_watermark, last_stable_offset, start_offset, aborted, records)
 
     def _follower(self, fetch: Fetch, request: PartitionFetch, error: ErrorCode) -> Partition | ErrorCode:

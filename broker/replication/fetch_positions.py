@@ -144,7 +144,7 @@ class FetchPositions:
             return
         new_bytes = queue.committed_bytes - bytes_before
         if 0 < new_bytes < waiting.missing_bytes:
-            waiting.missing_bytes -= new_bytes
+            waiting.count_earlier(new_bytes)
             waiting.wait_on(queue)
         else:
             waiting.finish()

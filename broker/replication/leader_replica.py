@@ -164,7 +164,7 @@ class LeaderReplica:
         # The followers that need only the log start to join the ISR, each with the time until which deletions wait for
         # it.
         self._joining: Final[dict[BrokerId, int]] = {}
-        state.has_log_start = self._has_log_start
+        state.require_log_start(self._has_log_start)
         self._confirmations: Final = Confirmations()
         self._note_unflushed()
         if state.under_min_isr:
@@ -273,6 +273,10 @@ class LeaderReplica:
                     self.append_times.note(clock.wall_ms(), end_offset)
                 self._appended(len(batches), clock.monotonic_ms())
 
+    def count_copied(self, batches: int) -> None:
+        """Counts the batches of a copier's request as produced."""
+        self.produced_batches += batches
+
     def _appended(self, size_bytes: int, now_ms: int) -> None:
         self._log.disk.note_written(size_bytes)
         self._note_uncommitted(self._log.log_end_offset, size_bytes)
@@ -288,7 +292,7 @@ class LeaderReplica:
 
         With that setting, consumers must not see a record that a power failure could still erase.
         """
-        self.state.unflushed_offset = self._log.recovery_point if self._log.owes_flush else None
+        self.state.wait_for_flush(self._log.recovery_point if self._log.owes_flush else None)
 
     def flushed(self) -> None:
         """Updates the high watermark if it waits for a flush.
@@ -361,6 +365,18 @@ class LeaderReplica:
         """Records that a follower's log is identical to this one up to `fetch_offset`."""
         self.carry_out(self.state.follower_fetched(broker_id, broker_epoch, fetch_offset, now_ms))
 
+    def request_producers(self) -> None:
+        """Asks the uploader for the producers' state at the end of the bucket, where a new follower begins."""
+        self.wants_producers = True
+
+    def take_producers_request(self) -> None:
+        """Notes that the uploader has begun to compute what `request_producers` has asked for."""
+        self.wants_producers = False
+
+    def keep_producers(self, end_offset: int, snapshot: bytes) -> None:
+        """Keeps the producers' state at the end of an upload, for new followers and for the next upload."""
+        self.uploaded_producers = (end_offset, snapshot)
+
     # --- confirmation of the leadership ----------------------------------------------------------------------
 
     def wanted_from(self, broker_id: BrokerId) -> int:
@@ -417,6 +433,14 @@ class LeaderReplica:
         self.state.asked(self._host.clock.monotonic_ms())
         self._notify_armed()
         self._host.unsettled(self)
+
+    def ticks_began(self) -> None:
+        """Notes that the host calls `ticked` regularly, so that appends need not ask for that."""
+        self.is_watched = True
+
+    def ticks_ended(self) -> None:
+        """Notes that the host has stopped calling `ticked`."""
+        self.is_watched = False
 
     def ticked(self, now_ms: int) -> None:
         """Passes the time to the core, and repeats unanswered confirmation requests, which may have been lost."""

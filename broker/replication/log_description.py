@@ -25,14 +25,13 @@ EPOCHS_MAX: Final = 32
 class LeaderlessLogs:
     """This broker's replicas of partitions without a leader. Heartbeats take their logs to the active controller."""
 
-    def __init__(self, partitions: Mapping[PartitionKey, Partition]) -> None:
+    def __init__(self, partitions: Mapping[PartitionKey, Partition], send_heartbeat: Callable[[], None]) -> None:
         self._partitions = partitions
         self._leader_epochs: dict[PartitionKey, LeaderEpoch] = {}
         self._unsent: dict[PartitionKey, None] = {}
         self._absent: set[PartitionKey] = set()
         self._damaged: dict[PartitionKey, tuple[EpochEntry, ...]] = {}  # with the epochs that were sent
-        self.on_unsent: Callable[[], None] = lambda: None
-        """Called when a heartbeat should be sent at once."""
+        self._send_heartbeat = send_heartbeat
 
     def applied(self, image: PartitionImage) -> None:
         """Updates whether a replica's log must be described.
@@ -74,7 +73,7 @@ class LeaderlessLogs:
     def flush(self) -> None:
         """Asks for the new descriptions to be sent."""
         if self._unsent:
-            self.on_unsent()
+            self._send_heartbeat()
 
     def fill(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
         """Adds descriptions to a heartbeat. After the first one of a stream all are sent: the controller may be new."""

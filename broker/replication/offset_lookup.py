@@ -59,7 +59,7 @@ class OffsetLookup:
         try:
             return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches, requester)
         except LargeBatchError:  # those who wait for their turn must not hold such a batch
-            batches.reads_large = True
+            batches.allow_large()
         async with self._one_at_a_time:
             return await self._look_up(find_partition, timestamp, committed_only, read_committed, batches, requester)
 

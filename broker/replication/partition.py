@@ -27,7 +27,6 @@ from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.replication_pb2 import ReplicaPartitionData
-from ...transport.backoff import Backoff
 from ..log.errors import DescriptorsExhaustedError, DiskFullError, LogCorruptError
 from ..log.log_config import LogConfig
 from ..log.log_repair import LogRepair
@@ -171,7 +170,7 @@ class Partition:
         guard_stopped_waiting = self.guard.take(image)
         if self.epoch_state.may_fetch:
             return guard_stopped_waiting
-        self.epoch_state.may_fetch = True
+        self.epoch_state.start_fetching()
         self._suspend_if_log_failed()
         return True
 
@@ -310,7 +309,7 @@ class Partition:
             self.compaction.settle_presumed_log(is_elected=self.in_isr, leads=image.leader == self.host.broker_id)
         if self.in_isr and not was_in_isr:
             # The high watermark waits for this replica again, so a full disk must be reported at once.
-            self.epoch_state.next_offer_ms = 0
+            self.epoch_state.allow_offer()
             if self.epoch_state.waits_for_space and self.leader is None:
                 self._offer_role(DiskFullError("the broker's disk is full"))
 
@@ -455,17 +454,11 @@ class Partition:
 
     def fetch_succeeded(self, confirm_round: int) -> None:
         """Notes that a response was applied. If it asked for a confirmation, the next fetch sends that."""
-        state = self.epoch_state
-        state.backoff = None
-        if confirm_round > state.confirmed_round:
-            state.confirmed_round = confirm_round
+        self.epoch_state.fetch_succeeded(confirm_round)
 
     def fetch_failed(self, first_pause_ms: int, pause_ms_max: int) -> float:
         """Notes that a fetch failed, and returns the pause before the next one. It doubles with each failure."""
-        state = self.epoch_state
-        if state.backoff is None:
-            state.backoff = Backoff(first_pause_ms, pause_ms_max)
-        return state.backoff.next_ms()
+        return self.epoch_state.fetch_failed(first_pause_ms, pause_ms_max)
 
     def fetch_again(self) -> None:
         """Sends this follower's position again, because something in it has changed."""
@@ -617,7 +610,7 @@ class Partition:
         """
         if self.log.failure is not None:
             self.is_half_emptied = True
-            self.epoch_state.may_fetch = False
+            self.epoch_state.stop_fetching()
 
     def _finish_emptying(self) -> None:
         """Empties a half emptied log as soon as nothing depends on it.
@@ -671,7 +664,7 @@ class Partition:
             leader.carry_out(leader.state.started(now_ms))
         self.failure = None
         self.is_half_emptied = False
-        self.epoch_state.ignore_failures_until_ms = now_ms + _IGNORE_FAILURES_MS
+        self.epoch_state.ignore_failures_until(now_ms + _IGNORE_FAILURES_MS)
         if leader is not None:
             self.host.unsettled(leader)
         return True
@@ -679,7 +672,7 @@ class Partition:
     def go_offline(self) -> None:
         """Handles a failure of the log directory. The controllers are told even if the log had failed before."""
         self.failure = None
-        self.epoch_state.ignore_failures_until_ms = 0
+        self.epoch_state.ignore_failures_until(0)
         self._suspend_if_log_failed()
 
     @property
@@ -726,11 +719,11 @@ class Partition:
 
     def stop_offering_role(self) -> None:
         """Stops asking the controllers to move this replica's role. A disk that stays full causes a new offer later."""
-        self.epoch_state.offers_role = False
+        self.epoch_state.stop_offering_role()
 
     def stop_waiting_for_space(self) -> None:
         """Lets this follower copy again. If the disk is still full, its next append finds that out."""
-        self.epoch_state.waits_for_space = False
+        self.epoch_state.stop_waiting_for_space()
         self.fetch_again()
 
     def _take_space(self, size_bytes: int) -> None:
@@ -738,7 +731,7 @@ class Partition:
         try:
             disk.admit(size_bytes, is_copy=True, is_own_state=self.topic in INTERNAL_TOPICS)
         except DiskFullError:
-            self.epoch_state.waits_for_space = True
+            self.epoch_state.disk_filled(is_follower=True)
             disk.note_waiting()
             raise
         disk.note_written(size_bytes)
@@ -748,11 +741,10 @@ class Partition:
         now_ms = self.host.clock.monotonic_ms()
         if error.was_tried:
             self.log.disk.ran_out(now_ms)
-            self.epoch_state.waits_for_space = self.leader is None
+            self.epoch_state.disk_filled(is_follower=self.leader is None)
             self.log.disk.note_waiting()
         if self.in_isr and self.closed is None and now_ms >= self.epoch_state.next_offer_ms:
-            self.epoch_state.next_offer_ms = now_ms + _OFFER_INTERVAL_MS
-            self.epoch_state.offers_role = True
+            self.epoch_state.offer_role(next_offer_ms=now_ms + _OFFER_INTERVAL_MS)
             self.host.replica_failed(self, error)
 
 

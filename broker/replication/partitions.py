@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from random import Random
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from ...cluster.clock import Clock
 from ...cluster.config_key import LONG_MAX
@@ -65,6 +65,16 @@ _RETRY_MS: Final = 5_000
 """How long to wait before retrying a replica whose log could not be created or emptied."""
 
 
+class BucketListener(Protocol):
+    """The part of a broker that keeps records in a bucket."""
+
+    def replica_created(self, partition: Partition) -> None:
+        """Lets a new replica read from the bucket."""
+
+    async def commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
+        """Commits a new start offset of a tiered partition, for DeleteRecords."""
+
+
 class Partitions:
     """The replicas of one broker. It must be used from a single event loop."""
 
@@ -86,6 +96,7 @@ class Partitions:
         transport: ReplicaTransport | None,
         random: Random,
         on_fatal: Callable[[Exception], None],
+        send_heartbeat: Callable[[], None],
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
     ) -> None:
         """Starts without any replica.
@@ -101,10 +112,10 @@ class Partitions:
         self.workers: dict[BrokerId, BrokerId] = {}  # maps each worker in the cluster to the broker that started it
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
-        self.on_created: Callable[[Partition], None] = lambda _: None
+        self.bucket_listener: BucketListener | None = None  # None if this broker has no bucket
         self.write_refusal = ""  # if not empty, clients may not append to any partition, for this reason
         self.traffic: Final = Traffic()
-        self.leaderless: Final = LeaderlessLogs(self.by_key)
+        self.leaderless: Final = LeaderlessLogs(self.by_key, send_heartbeat)
         self.problems: Final = ReplicaProblems(broker_id, clock)
         self._missing_records = MissingRecords(log_dirs, self.problems, clock)
         self._leader_quota = ReplicationQuota(clock)
@@ -185,12 +196,20 @@ class Partitions:
         self.absent: Final = AbsentReplicas(
             broker_id, log_dirs, self.problems, self._failure_sender.want, are_lost=log_dir_lost
         )
-        log_dirs.on_failure.append(self._log_dir_failed)
+        log_dirs.add_failure_listener(self._log_dir_failed)
 
     @property
     def image(self) -> MetadataImage:
         """The newest metadata that any replica has applied."""
         return self._image
+
+    def attach_bucket(self, listener: BucketListener) -> None:
+        """Connects the replicas to a bucket. Call this before the first metadata."""
+        self.bucket_listener = listener
+
+    def refuse_writes(self, reason: str) -> None:
+        """Refuses the appends of all clients with this reason; "" accepts them again."""
+        self.write_refusal = reason
 
     # --- start and stop --------------------------------------------------------------------------------------
 
@@ -238,7 +257,7 @@ class Partitions:
 
     def unsettled(self, leader: LeaderReplica) -> None:
         self._unsettled[leader] = None
-        leader.is_watched = True
+        leader.ticks_began()
 
     def replica_failed(self, partition: Partition, error: KafkaStorageError) -> None:
         if isinstance(error, DiskFullError) and partition.leader is not None:
@@ -366,7 +385,7 @@ class Partitions:
                 partition = self.by_key.get(leader.key)
                 if partition is None or partition.leader is not leader or leader.state.settled:
                     del self._unsettled[leader]
-                    leader.is_watched = False
+                    leader.ticks_ended()
                 elif partition.failure is None:  # a suspended leader would think that its followers lag
                     leader.ticked(now_ms)
             self._log_dirs.measure()
@@ -487,8 +506,7 @@ class Partitions:
         for topic, partition in led:
             before = old.partition(topic.topic_id, partition.partition)
             if before is not None:
-                self.traffic.isr_shrinks += len(partition.isr) < len(before.isr)
-                self.traffic.isr_expands += len(partition.isr) > len(before.isr)
+                self.traffic.isr_changed(len(before.isr), len(partition.isr))
 
     async def _one_by_one(self, do: Callable[[T], None], items: Iterable[T]) -> None:
         began_ms = self.clock.monotonic_ms()
@@ -653,7 +671,8 @@ class Partitions:
             traffic=self.traffic.of(local.topic.name),
         )
         partition.bucket.update(self._image.remote_log(topic_id_partition))
-        self.on_created(partition)
+        if self.bucket_listener is not None:
+            self.bucket_listener.replica_created(partition)
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition
         if log.damage:

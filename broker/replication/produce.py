@@ -218,10 +218,7 @@ class Appender:
             return refusal(error, self._clock), None, None
         if isinstance(appended, UnpreparedBatch):
             return appended
-        traffic = partition.traffic
-        traffic.produces += 1
-        traffic.bytes_in += len(request.records)
-        traffic.messages_in += appended.last_offset - appended.base_offset + 1
+        partition.traffic.produced(len(request.records), appended.last_offset - appended.base_offset + 1)
         outcome = ProduceOutcome(
             _NO_ERROR, "", appended.base_offset, appended.log_append_time_ms, partition.start_offset
         )

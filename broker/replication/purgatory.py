@@ -177,6 +177,10 @@ class WaitingFetch(Waiting):
         self._counted[queue] = queue.committed_bytes
         queue.fetches[self] = None
 
+    def count_earlier(self, size_bytes: int) -> None:
+        """Counts bytes that were committed before `wait_on`. They must be fewer than those that are missing."""
+        self.missing_bytes -= size_bytes
+
     def committed(self, queue: FetchQueue) -> None:
         """Counts the newly committed bytes of one partition, and finishes the fetch if it has enough."""
         before = self._counted[queue]

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, Protocol
 
 from ...cluster.clock import Clock
 from ...cluster.process.time_slice import TimeSlice
@@ -28,7 +28,7 @@ from .partition import Partition
 from .partition_request import EpochEndOffsetOutcome, ListOffsetOutcome, OffsetQuery
 from .partitions import Partitions
 from .produce import Appender
-from .record_deletion import CommitStart, RecordDeletion, RecordDeletionOutcome, delete_records
+from .record_deletion import RecordDeletion, RecordDeletionOutcome, delete_records
 from .streams.command_sender import Submit
 from .streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from .streams.transport import ReplicaTransport
@@ -50,6 +50,16 @@ class ReplicaConfig:
     log_dir_lost: bool = False  # the operator says that missing log directories are gone for good
 
 
+class DelayListener(Protocol):
+    """The part of a broker that moves delayed records."""
+
+    def inbox_refusal(self, inbox: str) -> str:
+        """Returns why an inbox takes no more delayed records, or "" if it does."""
+
+    def admit_retry(self, topic: str, size_bytes: int) -> bool:
+        """Returns True if a topic's ladder has room for the copy of a released job."""
+
+
 class ReplicaManager:
     """Call `start` before the first metadata, and `shutdown` after the last request."""
 
@@ -67,6 +77,7 @@ class ReplicaManager:
         on_fatal: Callable[[Exception], None] | None = None,
         in_touch: Callable[[], bool] | None = None,
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
+        send_heartbeat: Callable[[], None] = lambda: None,
         verifier: TransactionVerifier | None = None,
     ) -> None:
         """Creates the manager.
@@ -76,7 +87,8 @@ class ReplicaManager:
         `in_touch` returns False while the controllers may have fenced this broker without its knowledge. If it is None,
         that is assumed never to happen. `full_brokers` returns the brokers whose disks are full. `on_fatal` is called
         when an invariant is broken: the process must end. `verifier` asks the coordinators of transactions; without
-        it, batches of transactions are refused.
+        it, batches of transactions are refused. `send_heartbeat` is called when the controllers should hear from this
+        broker at once.
         """
         config = config or ReplicaConfig()
         self._clock = clock
@@ -99,16 +111,25 @@ class ReplicaManager:
             random=random or Random(),
             on_fatal=on_fatal or _log_fatal,
             full_brokers=full_brokers,
+            send_heartbeat=send_heartbeat,
         )
-        # The movers replace this. It says why an inbox takes no more delayed records, or "" if it does.
-        self.inbox_refusal: Callable[[str], str] = lambda _inbox: ""
-        # They also replace this, which says whether a topic's ladder has room for the copy of a released job.
-        self.admit_retry: Callable[[str, int], bool] = lambda _topic, _size_bytes: True
+        self._delay_listener: DelayListener | None = None
         self.appender: Final = Appender(self.partitions, clock, verifier)
         self.large_responses: Final = LargeResponses(clock)  # the listeners report theirs
         self.reader: Final = Reader(self.partitions, clock, self.in_touch, self.large_responses)
         self._offset_lookup = OffsetLookup()
-        self.commit_start: CommitStart | None = None  # set if this broker has a bucket
+
+    def attach_delays(self, listener: DelayListener) -> None:
+        """Lets the movers of delayed records limit how many of those wait. Without them there is no limit."""
+        self._delay_listener = listener
+
+    def inbox_refusal(self, inbox: str) -> str:
+        """See `DelayListener`."""
+        return "" if self._delay_listener is None else self._delay_listener.inbox_refusal(inbox)
+
+    def admit_retry(self, topic: str, size_bytes: int) -> bool:
+        """See `DelayListener`."""
+        return self._delay_listener is None or self._delay_listener.admit_retry(topic, size_bytes)
 
     async def start(self) -> None:
         """Starts the background work, including the log manager's."""
@@ -223,12 +244,13 @@ class ReplicaManager:
 
     async def delete_records(self, deletions: Sequence[RecordDeletion], timeout_ms: int) -> list[RecordDeletionOutcome]:
         """Moves log start offsets, and waits for the replicas to follow (KIP-107). See `record_deletion`."""
+        bucket = self.partitions.bucket_listener
         return await delete_records(
             deletions,
             timeout_ms,
             lambda name: self.partitions.leading(name.topic, None, name.partition, None),
             self._clock,
-            self.commit_start,
+            None if bucket is None else bucket.commit_start,
         )
 
 

@@ -33,6 +33,23 @@ class TopicTraffic:
         self.fetches = 0  # reads of partitions for fetch requests, also those that failed
         self.failed_fetches = 0
 
+    def produced(self, size_bytes: int, records: int) -> None:
+        self.produces += 1
+        self.bytes_in += size_bytes
+        self.messages_in += records
+
+    def fetched(self, size_bytes: int) -> None:
+        self.fetches += 1
+        self.bytes_out += size_bytes
+
+    def not_sent(self, size_bytes: int) -> None:
+        """Takes back bytes that were fetched, but are not sent as they are."""
+        self.bytes_out -= size_bytes
+
+    def sent(self, size_bytes: int) -> None:
+        """Counts bytes that are sent after `not_sent` has taken them back."""
+        self.bytes_out += size_bytes
+
     def produce_failed(self) -> None:
         self.produces += 1
         self.failed_produces += 1
@@ -61,6 +78,11 @@ class Traffic:
         if traffic is None:
             traffic = self._topics[topic] = TopicTraffic()
         return traffic
+
+    def isr_changed(self, size_before: int, size_after: int) -> None:
+        """Counts a change of a partition that this broker leads, if its ISR has shrunk or grown."""
+        self.isr_shrinks += size_after < size_before
+        self.isr_expands += size_after > size_before
 
     def deleted(self, topic: str) -> None:
         """Forgets a topic. Its counts stay in the total, which must never decrease."""

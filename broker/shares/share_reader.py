@@ -116,7 +116,7 @@ class ShareReader:
         topic_id, number = partition.topic_id_partition
         request = PartitionFetch(partition.topic, topic_id, number, None, Offset(offset), max_bytes)
         (outcome,) = self._reader.read(Fetch((request,), 0, 0, max_bytes, self._is_committed_only), requester=requester)
-        partition.traffic.bytes_out -= len(outcome.records)  # only what is sent counts
+        partition.traffic.not_sent(len(outcome.records))  # only what is sent counts
         return outcome
 
     def ready_bytes(self, offset: int, enough_bytes: int) -> int:
@@ -142,7 +142,7 @@ class ShareReader:
             if ranges[index].first_offset <= header.last_offset:
                 first = max(ranges[index].first_offset, header.base_offset)
                 result.append(self._part_of(header, batch, first, min(ranges[-1].last_offset, header.last_offset)))
-        self._partition.traffic.bytes_out += sum(map(len, result))
+        self._partition.traffic.sent(sum(map(len, result)))
         return result
 
     def _part_of(self, header: RecordBatchHeader, batch: Buffer, first_offset: int, last_offset: int) -> Buffer:

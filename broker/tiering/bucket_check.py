@@ -165,7 +165,7 @@ class BucketCheck:
 
     def _report(self, reason: str) -> None:
         is_replaced = self._bucket.is_replaced
-        self._partitions.write_refusal = WAS_REPLACED if is_replaced else ""
+        self._partitions.refuse_writes(WAS_REPLACED if is_replaced else "")
         reason = self._partitions.write_refusal or reason
         if reason == self._reported:
             return

@@ -125,14 +125,14 @@ class Tiering:
         )
         forwarding.handlers["round"] = self.restore_points.handle
         self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
-        self._partitions.on_created = self._give_history
-        replicas.commit_start = self._commit_start
+        self._partitions.attach_bucket(self)
 
     @property
     def recovery(self) -> Recovery:
         return self._partitions.image.recovery
 
-    def _give_history(self, partition: Partition) -> None:
+    def replica_created(self, partition: Partition) -> None:
+        """Lets a new replica read from the bucket."""
         history = History(
             lambda: partition.bucket.record,
             self.bucket,
@@ -279,7 +279,7 @@ class Tiering:
             return ErrorCode.REQUEST_TIMED_OUT
         return ErrorCode.of(response.error_code)
 
-    async def _commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
+    async def commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
         """Commits a new start offset, for DeleteRecords. It works even if the bucket is unreachable."""
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may replace `old` first, and then this must be repeated
             if partition.leader is None:

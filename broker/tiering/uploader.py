@@ -379,7 +379,7 @@ class Uploader:
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
             objects.append(writer.entry)
             offset = writer.end_offset
-            self.leader.uploaded_producers = (writer.end_offset, snapshot)
+            self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
             # those newer records, or the bucket would have no value for their keys.
             cleaned_by = log.state.cleaned_by if partition.config.compacted else 0
@@ -400,10 +400,10 @@ class Uploader:
     async def prepare_producers(self) -> None:
         """Computes the producer state that a new follower needs to start at the bucket's end, from the disk alone."""
         offset = self.partition.bucket.follower_start
-        self.leader.wants_producers = False
+        self.leader.take_producers_request()
         try:
             producers = await self._producers_at(offset)
-            self.leader.uploaded_producers = (offset, encode_producers(producers, self._log))
+            self.leader.keep_producers(offset, encode_producers(producers, self._log))
         except KafkaError as error:  # the follower asks again
             logger.warning("producers_not_read partition=%s error=%s", self.partition, error)
 

@@ -138,8 +138,8 @@ class LogTimeTravel:
         """
         log = partition.log
         bucket = self._bucket
-        commit_start = self._replicas.commit_start
-        if partition.leader is None or log.damage or bucket is None or commit_start is None:
+        listener = self._replicas.partitions.bucket_listener
+        if partition.leader is None or log.damage or bucket is None or listener is None:
             return None
         if (ages := bucket.ages(partition)) is None:
             return "its objects are being listed"
@@ -147,7 +147,7 @@ class LogTimeTravel:
         start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms)
         start = min(start, partition.high_watermark)
         if start > max(partition.start_offset, partition.bucket.record.start_offset):
-            await commit_start(partition, Offset(start))
+            await listener.commit_start(partition, Offset(start))
             if partition.bucket.record.start_offset < start:
                 return "its new start is not committed"
         if bucket.is_down or partition.config.remote_log_copy_disable:

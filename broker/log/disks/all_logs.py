@@ -59,9 +59,8 @@ class AllSetAside:
         self._managers = managers
 
     def watch_drops(self, on_dropped: Callable[[SetAside, bool], None]) -> None:
-        """Sets `SetAsideFolders.on_dropped`."""
         for manager in self._managers:
-            manager.set_aside_folders.on_dropped = on_dropped
+            manager.set_aside_folders.watch_drops(on_dropped)
 
     async def entries(self) -> list[SetAside]:
         """Returns the set-aside folders of all working directories, the oldest first."""

@@ -80,8 +80,7 @@ class LogDirs:
         self.is_for_tests: Final = managers[0].is_for_tests
         self.outdated: Final = frozenset(outdated)
         """The logs whose successors may be in a missing directory (`replaced_logs.py`)."""
-        self.on_failure: list[Callable[[str], None]] = []
-        """Each is called with the path of a directory that has failed, before its logs report that."""
+        self._failure_listeners: list[Callable[[str], None]] = []
         self.former_replicas: AbstractSet[TopicIdPartition] | None = None
         """Those that this broker had before its start, if that is known. Others are in no failed directory."""
         self._failed_at_start = {os.path.abspath(path): why for path, why in claims.failures.items()} if claims else {}
@@ -125,6 +124,14 @@ class LogDirs:
             await manager.note_registered(broker_epoch)
 
     # -- the directories
+
+    def add_failure_listener(self, on_failure: Callable[[str], None]) -> None:
+        """Calls `on_failure` with the path of each directory that fails, before its logs report that."""
+        self._failure_listeners.append(on_failure)
+
+    def note_former_replicas(self, replicas: AbstractSet[TopicIdPartition] | None) -> None:
+        """Notes the replicas that this broker had before its start; None if that is unknown."""
+        self.former_replicas = replicas
 
     @property
     def working(self) -> list[LogManager]:
@@ -310,7 +317,7 @@ class LogDirs:
         for other in self.managers:  # the failed disk may keep a marker that calls its logs complete
             other.run_marker.revoke()
         manager.fail(reason)
-        for tell in self.on_failure:
+        for tell in self._failure_listeners:
             tell(manager.folder)
 
     def reconfigure(self, cleaner: LogCleanerConfig, producer_id_expiration_ms: int) -> None:

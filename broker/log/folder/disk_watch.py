@@ -24,13 +24,17 @@ class DiskWatch:
 
     def __init__(self, gauge: DiskGauge, file_system: FileSystem, folder: str, clock: Clock) -> None:
         self.gauge: Final = gauge
-        self.on_change: Callable[[], None] = lambda: None  # called when the state of the disk has changed
+        self._listeners: list[Callable[[], None]] = []
         self._file_system = file_system
         self._folder = folder
         self._clock = clock
         self._reported_state: DiskState.ValueType = DISK_UNKNOWN
         self._count_ms = 0  # when the next count is due
         self._is_unknown = False
+
+    def add_listener(self, on_change: Callable[[], None]) -> None:
+        """Calls `on_change` whenever the state of the disk has changed."""
+        self._listeners.append(on_change)
 
     def measure(self) -> None:
         """Asks the system for the free space, and reports a change."""
@@ -49,7 +53,8 @@ class DiskWatch:
         if gauge.state != before:
             self._log_change(before)
             self._count_ms = now_ms + _COUNT_MS
-            self.on_change()
+            for listener in self._listeners:
+                listener()
         elif gauge.state == DISK_FULL and now_ms >= self._count_ms:
             self._count_ms = now_ms + _COUNT_MS
             logger.warning(

@@ -105,8 +105,15 @@ class SetAsideFolders:
         self._bytes_max = bytes_max
         self._known: dict[str, SetAside] | None = None
         self._lock = asyncio.Lock()
-        self.on_dropped: Callable[[SetAside, bool], None] = lambda *_: None
-        """Called with a folder that is gone, and whether it had to make room."""
+        self._drop_listeners: list[Callable[[SetAside, bool], None]] = []
+
+    def watch_drops(self, on_dropped: Callable[[SetAside, bool], None]) -> None:
+        """Calls `on_dropped` with each folder that is gone, and whether it had to make room."""
+        self._drop_listeners.append(on_dropped)
+
+    def _report_drop(self, entry: SetAside, makes_room: bool) -> None:
+        for listener in self._drop_listeners:
+            listener(entry, makes_room)
 
     async def entries(self) -> list[SetAside]:
         """Returns all folders as they are on the disk now, the oldest first.
@@ -125,7 +132,7 @@ class SetAsideFolders:
         self._known = scanned
         for name, entry in before.items():
             if name not in scanned:  # removed by hand
-                self.on_dropped(entry, False)
+                self._report_drop(entry, False)
         return scanned
 
     def _scan(self) -> dict[str, SetAside]:
@@ -322,7 +329,7 @@ class SetAsideFolders:
         if self._known is not None:
             self._known.pop(entry.name, None)
         logger.warning("set_aside_dropped folder=%s reason=%s makes_room=%s", entry.name, entry.reason, makes_room)
-        self.on_dropped(entry, makes_room)
+        self._report_drop(entry, makes_room)
         await asyncio.to_thread(self._file_system.remove_tree, path)
 
     def _existing(self, topic_partition: TopicPartition, unique: str) -> str:

@@ -16,12 +16,15 @@ from typing import Final
 from crc32c import crc32c
 
 from ....proto.identifiers import Offset
+from ....proto.records.batch import RecordBatchHeader
+from ....proto.records.transaction_marker import TransactionMarker
 from ....proto.value import Value
 from ..errors import CorruptFileError
 
 NO_EPOCH: Final = -1
 SEQUENCE_MASK: Final = 0x7FFFFFFF
 
+BATCHES_RETAINED: Final = 5
 _SNAPSHOT_VERSION: Final = 1
 _PREFIX: Final = struct.Struct(">hI")
 _COUNT: Final = struct.Struct(">i")
@@ -70,6 +73,48 @@ class ProducerEntry:
         # old record timestamps nor a jump of the wall clock may make a partition forget a live producer (rules 17, 28).
         self.seen = True
         self.idle_since_ms = 0
+
+    def batch_appended(self, header: RecordBatchHeader, base_offset: int, timestamp_ms: int) -> None:
+        """Remembers a batch of records, and forgets the oldest one if there are too many."""
+        batches = self.batches
+        if self.epoch != header.producer_epoch:
+            self._begin_epoch(header.producer_epoch)
+        self.seen = True
+        self.last_timestamp_ms = timestamp_ms
+        last_offset = base_offset + header.last_offset_delta
+        batches.append(
+            ProducedBatch(header.base_sequence, header.last_sequence, base_offset, last_offset, timestamp_ms)
+        )
+        if len(batches) > BATCHES_RETAINED:
+            del batches[0]
+
+    def begin_transaction(self, first_offset: Offset) -> None:
+        """Notes the first record of a transaction."""
+        self.transaction_start = first_offset
+
+    def marker_appended(self, header: RecordBatchHeader, marker: TransactionMarker | None) -> None:
+        """Ends the open transaction, if there is one. `marker` is None if compaction has emptied the batch."""
+        if self.epoch != header.producer_epoch:
+            self._begin_epoch(header.producer_epoch)
+        self.seen = True
+        self.last_timestamp_ms = header.max_timestamp
+        if marker is not None and marker.coordinator_epoch != self.coordinator_epoch:
+            self.coordinator_epoch = marker.coordinator_epoch
+            self.decision = 0
+        self.transaction_start = None
+
+    def decided(self, decision: int) -> None:
+        """Notes the decision of a marker that this broker has appended as the leader."""
+        self.decision = decision
+
+    def begin_idling(self, monotonic_ms: int) -> None:
+        """Counts the producer as idle from now on, until its next batch."""
+        self.seen = False
+        self.idle_since_ms = monotonic_ms
+
+    def _begin_epoch(self, epoch: int) -> None:
+        self.batches.clear()
+        self.epoch = epoch
 
 
 Producers = OrderedDict[int, ProducerEntry]

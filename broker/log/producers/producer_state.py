@@ -59,7 +59,6 @@ from .open_transactions import AbortMarker, OpenTransactions
 from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, decode_snapshot, encode_snapshot
 from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for code that shows it
 
-BATCHES_RETAINED: Final = 5
 PRODUCERS_MAX: Final = 100_000
 """The most producers that a partition remembers. Far fewer arrive in the few minutes in which a batch is retried."""
 NO_PRODUCER: Final = -1
@@ -180,7 +179,7 @@ class ProducerStates:
         """Remembers the decision of a marker that the leader has appended."""
         entry = self._entries.get(marker.producer_id)
         if entry is not None and marker.decision > 0:
-            entry.decision = marker.decision
+            entry.decided(marker.decision)
 
     def _check_unknown(self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int) -> None:
         if header.base_sequence == 0:
@@ -215,20 +214,9 @@ class ProducerStates:
             entry = self._add(producer_id)
         else:
             entries.move_to_end(producer_id)
-        if entry.epoch != header.producer_epoch:
-            entry.batches.clear()
-            entry.epoch = header.producer_epoch
-        entry.seen = True
-        entry.last_timestamp_ms = timestamp_ms
-        last_offset = base_offset + header.last_offset_delta
-        batches = entry.batches
-        batches.append(
-            ProducedBatch(header.base_sequence, header.last_sequence, base_offset, last_offset, timestamp_ms)
-        )
-        if len(batches) > BATCHES_RETAINED:
-            del batches[0]
+        entry.batch_appended(header, base_offset, timestamp_ms)
         if header.attributes & TRANSACTIONAL_FLAG and entry.transaction_start is None:
-            entry.transaction_start = Offset(base_offset)
+            entry.begin_transaction(Offset(base_offset))
             self.transactions.begin(base_offset)
 
     def advance_to(self, end_offset: int) -> None:
@@ -244,18 +232,10 @@ class ProducerStates:
         transactions.
         """
         entry = self._entries.get(header.producer_id) or self._add(header.producer_id)
-        if entry.epoch != header.producer_epoch:
-            entry.batches.clear()
-            entry.epoch = header.producer_epoch
-        entry.seen = True
-        entry.last_timestamp_ms = header.max_timestamp
-        if marker is not None and marker.coordinator_epoch != entry.coordinator_epoch:
-            entry.coordinator_epoch = marker.coordinator_epoch
-            entry.decision = 0
         first_offset = entry.transaction_start
+        entry.marker_appended(header, marker)
         if first_offset is None:
             return None
-        entry.transaction_start = None
         last_stable_offset = self.transactions.end(first_offset, offset)
         if marker is None or marker.commits:
             return None
@@ -275,8 +255,7 @@ class ProducerStates:
         expired = []
         for producer_id, entry in self._entries.items():
             if entry.seen:
-                entry.seen = False
-                entry.idle_since_ms = monotonic_ms
+                entry.begin_idling(monotonic_ms)
             elif entry.transaction_start is None and monotonic_ms - entry.idle_since_ms >= expiration_ms:
                 expired.append(producer_id)
         for producer_id in expired:

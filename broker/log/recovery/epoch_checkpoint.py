@@ -92,5 +92,6 @@ def epochs_below(runs: Sequence[EpochRun], unread: Iterable[Segment], has_gaps: 
                 break
             if not earlier or header.partition_leader_epoch != earlier[-1].epoch:
                 earlier.append(EpochRun(header.partition_leader_epoch, after, header.base_offset, header.next_offset))
-            after = earlier[-1].end_offset = header.next_offset
+            after = header.next_offset
+            earlier[-1].extend_to(after)
     return epochs_of(earlier + known)

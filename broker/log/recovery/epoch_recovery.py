@@ -37,6 +37,15 @@ class EpochRun:
     position: int = -1
     batches: int = 0  # 0: they were not read, because a summary tells of them
 
+    def add_batch(self, end_offset: int) -> None:
+        """Adds a batch that recovery has read."""
+        self.batches += 1
+        self.end_offset = end_offset
+
+    def extend_to(self, end_offset: int) -> None:
+        """Adds a batch that recovery takes on trust, and does not count."""
+        self.end_offset = end_offset
+
 
 class EpochVerdict(NamedTuple):
     """What to do with the log."""

@@ -207,7 +207,7 @@ class FileCheck:
             remove_if_present(storage.file_system, f"{storage.directory}/{file_name(base_offset, SNAPSHOT_SUFFIX)}")
         if segment.size:
             set_file_aside(storage, segment, topic_id, kept)
-        segment.size = kept
+        segment.file_ends_at(kept)
 
     def _remove(self, segment: Segment) -> None:
         """Removes a segment and its summary. The name of a foreign file says nothing about this log."""

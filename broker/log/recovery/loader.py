@@ -134,10 +134,7 @@ def load_log(
     log = PartitionLog(storage, config, parts)
     log.damage.load(parts.damage)
     for segment in parts.segments:  # an open log knows its files by their first batches
-        if segment.summary is not None:
-            segment.first_batch = segment.summary.first_batch
-        elif segment.size and segment.intact_until(-1):
-            segment.first_batch = segment.pread_if_possible(0, HEADER_SIZE)
+        segment.learn_first_batch()
     log.internals.summaries.write_missing()
     for segment in parts.segments:
         segment.unload_indexes()  # there may be thousands of unused logs
@@ -335,14 +332,13 @@ class LogLoader:
 
     def _segment(self, base_offset: int) -> Segment:
         segment = Segment(self._file_system, self._pool, self._place.directory, base_offset, self._config, self._now_ms)
-        status = self._file_system.status(segment.path)
-        segment.size = status.size if status is not None else 0
+        segment.measure()
         return segment
 
     def _new_segment(self, base_offset: int) -> Segment:
         segment = self._segment(base_offset)
         segment.create()
-        segment.size = 0
+        segment.file_ends_at(0)
         return segment
 
     def _recover(self) -> EpochVerdict:
@@ -413,7 +409,7 @@ class LogLoader:
                 return False
             if following is None and summary.size < segment.size:  # it is from an earlier stop
                 return False
-            segment.summary = summary
+            segment.summary_read(summary)
             self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)
             self._aborts_loaded.add(segment.base_offset)
             if summary.size != segment.size:
@@ -506,8 +502,7 @@ class LogLoader:
         del self._segments[index + 1 :]
         if position < segment.size:
             self._cut_back(segment, position, end_offset)
-        scanned.ranges = [damaged for damaged in scanned.ranges if damaged.first_offset < end_offset]
-        scanned.aborts = [marker for marker in scanned.aborts if marker.offset < end_offset]
+        scanned.cut_at(end_offset)
         self._end_offset = end_offset
 
     def _is_torn(self, segment: Segment, position: int) -> bool:

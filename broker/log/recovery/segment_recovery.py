@@ -31,6 +31,11 @@ class ScannedSegment:
     aborts: list[AbortMarker] = field(default_factory=list)
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
+    def cut_at(self, end_offset: int) -> None:
+        """Forgets the damage and the aborted transactions from `end_offset` on, where recovery has cut the log."""
+        self.ranges = [damaged for damaged in self.ranges if damaged.first_offset < end_offset]
+        self.aborts = [marker for marker in self.aborts if marker.offset < end_offset]
+
 
 def was_compacted(segment: Segment, end_offset: int | None) -> bool:
     """Returns True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the
@@ -120,14 +125,14 @@ class SegmentRecovery:
                 run = EpochRun(epoch, scanned.end_offset, base_offset, 0, segment.base_offset, position)
                 run_limit = self._next_boundary(base_offset)
                 scanned.runs.append(run)
-            run.batches += 1
-            run.end_offset = scanned.end_offset = last_offset + 1
+            scanned.end_offset = last_offset + 1
+            run.add_batch(scanned.end_offset)
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
                 states = self._states_before(segment) if states is None else states
                 if (aborted := replay_batch(states, scan.read, position, header)) is not None:
                     scanned.aborts.append(aborted)
-        segment.size = size  # `note` moves it
+        segment.file_ends_at(size)  # `note` moves it
         self._settle_aborts(segment, scanned, states, end_offset)
         return scanned
 

@@ -30,6 +30,9 @@ class DescriptorHolder(Protocol):
 
     recently_used: bool
 
+    def mark_unused(self) -> None:
+        """Clears `recently_used` until the file is used again."""
+
     def release_descriptor(self) -> bool:
         """Closes the file. Returns False if that is impossible at the moment."""
 
@@ -57,7 +60,7 @@ class DescriptorPool:
                 chances -= 1
                 candidate, _ = self._open.popitem(last=False)
                 if candidate is holder or candidate.recently_used or not candidate.release_descriptor():
-                    candidate.recently_used = False
+                    candidate.mark_unused()
                     self._open[candidate] = None
 
     def closed(self, holder: DescriptorHolder) -> None:

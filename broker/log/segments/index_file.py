@@ -41,6 +41,10 @@ class IndexFile:
         index._entries = bytearray()
         return index
 
+    def relocate(self, path: str) -> None:
+        """Goes on with a file that was renamed or copied."""
+        self.path = path
+
     def load(self) -> None:
         """Loads the entries into memory.
 

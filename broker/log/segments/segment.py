@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -131,7 +131,7 @@ class Segment:
         self._close_wanted = False
         self.recently_used = False
         self.removed = False  # no longer part of the log
-        self.damage: tuple[DamagedRange, ...] = ()  # in order; `LogDamage` sets it
+        self.damage: tuple[DamagedRange, ...] = ()  # in order
         self.lacks_timestamps = False  # the time index was made when the damage was there already
         self.summary: SegmentSummary | None = None  # as in its file, so it is old if the segment has grown since
         self.first_batch = b""  # its header, by which the log knows its own file (rule 40); empty if unknown
@@ -142,8 +142,8 @@ class Segment:
         self.drop_file()
         self._folder = directory
         self.path = self._path(LOG_SUFFIX)
-        self.offset_index.path = self._path(INDEX_SUFFIX)
-        self.time_index.path = self._path(TIME_INDEX_SUFFIX)
+        self.offset_index.relocate(self._path(INDEX_SUFFIX))
+        self.time_index.relocate(self._path(TIME_INDEX_SUFFIX))
 
     def _path(self, suffix: str) -> str:
         return f"{self._folder}/{file_name(self.base_offset, suffix)}"
@@ -162,6 +162,40 @@ class Segment:
             remove_if_present(self._file_system, self.summary_path)
             self.summary = None
 
+    def summary_read(self, summary: SegmentSummary) -> None:
+        """Notes the summary that a start has found."""
+        self.summary = summary
+
+    def summary_written(self, summary: SegmentSummary) -> None:
+        """Notes that the summary's file exists, and is being given this content."""
+        self.summary = summary
+        self.first_batch = summary.first_batch
+
+    def learn_first_batch(self) -> None:
+        """Takes `first_batch` from the summary, or else from the file unless that begins with damage."""
+        if self.summary is not None:
+            self.first_batch = self.summary.first_batch
+        elif self.size and self.intact_until(-1):
+            self.first_batch = self.pread_if_possible(0, HEADER_SIZE)
+
+    def first_batch_written(self, data: bytes) -> None:
+        """Notes the bytes that a repair has put at the start of the file."""
+        self.first_batch = data[:HEADER_SIZE]
+
+    def forget_first_batch(self) -> None:
+        """Makes `first_batch` unknown."""
+        self.first_batch = b""
+
+    # -- damage
+
+    def set_damage(self, ranges: Iterable[DamagedRange]) -> None:
+        """Replaces the damaged ranges. `LogDamage.record` also reports and stores them."""
+        self.damage = tuple(ranges)
+
+    def indexed_with_damage(self) -> None:
+        """Notes that the time index lacks the batches of the damaged ranges."""
+        self.lacks_timestamps = True
+
     # -- the file
 
     def create(self) -> None:
@@ -172,6 +206,15 @@ class Segment:
         finally:
             self._file_system.close(descriptor)
         self.start_indexes()
+
+    def measure(self) -> None:
+        """Takes its size from the file; 0 if there is none."""
+        status = self._file_system.status(self.path)
+        self.size = 0 if status is None else status.size
+
+    def file_ends_at(self, size: int) -> None:
+        """Notes the size of a file that was cut or copied, or has damage after the last batch that was noted."""
+        self.size = size
 
     def descriptor(self) -> int:
         """Returns the open file. It stays valid until the next call to any segment."""
@@ -218,6 +261,10 @@ class Segment:
                 self._file_system.close(descriptor)
         if self._close_wanted and not self._pins:
             self.close_file()
+
+    def mark_unused(self) -> None:
+        """Clears `recently_used`; the pool calls this."""
+        self.recently_used = False
 
     def release_descriptor(self) -> bool:
         """Closes the file unless it is in use; the pool calls this."""
@@ -634,7 +681,7 @@ class Segment:
                 self._file_system.replace(index.path, path)
             except FileNotFoundError:  # it is rebuilt when it is needed, and an older one must not pass for it
                 remove_if_present(self._file_system, path)
-            index.path = path
+            index.relocate(path)
         path = self._path(LOG_SUFFIX + suffix)
         self._file_system.replace(self.path, path)
         self.path = path
@@ -644,10 +691,14 @@ class Segment:
         self.close_file()
         self._pool = pool
 
-    def remove(self) -> None:
-        """Removes the files at once."""
+    def retire(self) -> None:
+        """Closes a segment that is no longer part of the log. Its files stay, because another may have their names."""
         self.removed = True
         self.close_file()
+
+    def remove(self) -> None:
+        """Removes the files at once."""
+        self.retire()
         self.remove_summary()
         for path in (self.path, self.offset_index.path, self.time_index.path):
             remove_if_present(self._file_system, path)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem, write_all
-from ....proto.records.batch import HEADER_SIZE
 from ..errors import DamagedBatchError
 from .segment import Segment
 from .segment_scan import DamagedRange, SegmentScan
@@ -61,9 +60,10 @@ def copy_segment(
             ranges.append(item)
         else:
             new.note(item.position, item.header.size_bytes, item.header.last_offset, item.header.newest_timestamp)
-    new.first_batch = old.first_batch if patch.position else patch.data[:HEADER_SIZE]
-    new.size = size
-    new.lacks_timestamps = bool(ranges)
+    new.first_batch_written(old.first_batch if patch.position else patch.data)
+    new.file_ends_at(size)
+    if ranges:
+        new.indexed_with_damage()
     if old_file.has_read_errors_outside(old.damage):
         # The error may pass, and the old file may have the only copy.
         raise DamagedBatchError(f"{old.path} has more unreadable sectors than were known")

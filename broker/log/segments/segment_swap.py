@@ -70,8 +70,7 @@ class SegmentSwap:
         renamed = []
         for segment in self._old[1:]:
             renamed += segment.rename_or_remove()
-        self._old[0].removed = True
-        self._old[0].close_file()
+        self._old[0].retire()
         return renamed
 
     def finish(self) -> list[str]:
@@ -114,8 +113,7 @@ def _complete(
     file_system: FileSystem, directory: str, base_offset: int, names: Sequence[str], config: LogConfig, now_ms: int
 ) -> None:
     new = Segment(file_system, DescriptorPool(1), directory, base_offset, config, now_ms, suffix=SWAP_SUFFIX)
-    status = file_system.status(new.path)
-    new.size = 0 if status is None else status.size
+    new.measure()
     scan = SegmentScan(new.pread, new.size, base_offset=base_offset, end_offset=None, gaps=True)
     end = base_offset
     is_intact = True

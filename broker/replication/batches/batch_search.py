@@ -40,6 +40,10 @@ class BatchSearch:
         self._known: dict[_Key, TimedOffset | None] = {}
         self.reads_large = False  # only one look-up at a time may
 
+    def allow_large(self) -> None:
+        """Lets this look-up read large batches from now on."""
+        self.reads_large = True
+
     def find_first(
         self, header: RecordBatchHeader, read_batch: Callable[[], bytes], timestamp_ms: int, offset_min: int
     ) -> TimedOffset | None:

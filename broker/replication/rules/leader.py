@@ -134,7 +134,7 @@ class LeaderState:
         self._active_brokers = active_brokers
         self._lag_time_max_ms = lag_time_max_ms
         # If set, a follower may join the ISR only when this confirms that it has the leader's log start offset.
-        self.has_log_start: Callable[[BrokerId, int], bool] | None = None
+        self._has_log_start: Callable[[BrokerId, int], bool] | None = None
         self.followers: dict[BrokerId, FollowerProgress] = {
             replica: FollowerProgress(replica, now_ms if replica in self.isr.committed else None)
             for replica in replicas
@@ -193,6 +193,14 @@ class LeaderState:
                 follower.last_caught_up_ms = now_ms
         self.log_end_offset = log_end_offset
         return self._high_watermark_effects(now_ms)
+
+    def require_log_start(self, has_log_start: Callable[[BrokerId, int], bool]) -> None:
+        """Lets a follower join the ISR only if `has_log_start` returns True for its id and the current time."""
+        self._has_log_start = has_log_start
+
+    def wait_for_flush(self, offset: Offset | None) -> None:
+        """Holds the high watermark at `offset`, because the records from there on must be flushed. None ends that."""
+        self.unflushed_offset = offset
 
     def flushed(self, now_ms: int) -> Effects:
         """Notes that the owner has raised `unflushed_offset`, or set it to None."""
@@ -359,7 +367,7 @@ class LeaderState:
         """Proposes to add a follower that fetched just now to the ISR, if it may join."""
         if self.isr.pending is not None or not self._may_join(follower, now_ms):
             return ()
-        if self.has_log_start is not None and not self.has_log_start(follower.broker_id, now_ms):
+        if self._has_log_start is not None and not self._has_log_start(follower.broker_id, now_ms):
             return ()
         return self._propose(self.isr.committed | {follower.broker_id})
 

@@ -561,7 +561,7 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
         return None
     known = leader.uploaded_producers
     if known is None or known[0] != end_offset:
-        leader.wants_producers = True
+        leader.request_producers()
         return ErrorCode.OFFSET_NOT_AVAILABLE if position.fetch_offset < end_offset else None
     data.producers = known[1]
     if position.fetch_offset == end_offset:

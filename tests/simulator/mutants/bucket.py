@@ -75,7 +75,7 @@ MUTANTS: Final = (
         "DeleteRecords moves only the start of the disks.",
         "KAFKA-15351: the deleted records can still be read from the bucket.",
         "B5",
-        rewrite(Tiering, "_commit_start", ("starting_at(old, offset)", "starting_at(old, 0)")),
+        rewrite(Tiering, "commit_start", ("starting_at(old, offset)", "starting_at(old, 0)")),
     ),
     _mutant(
         "sweep_takes_uploads_under_way",

@@ -14,6 +14,7 @@ from klamm.broker.groups.group_replay import GroupReplay
 from klamm.broker.groups.transaction_offsets import TransactionOffsets
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import OpenTransactions
+from klamm.broker.log.producers.producer_entry import ProducerEntry
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.replication import fetch
 from klamm.broker.replication.transactions.guards import TransactionGuards
@@ -208,14 +209,7 @@ MUTANTS: Final = (
         "A log does not remember the epoch of a marker, and takes late batches of the transaction that it has ended.",
         "KIP-890",
         ("T10", "T9", "T17", "T1", "T15"),
-        rewrite(
-            ProducerStates,
-            "record_marker",
-            (
-                "    entry.epoch = header.producer_epoch\n",
-                "",
-            ),
-        ),
+        rewrite(ProducerEntry, "marker_appended", ("self._begin_epoch(header.producer_epoch)", "self.batches.clear()")),
     ),
     _mutant(
         "repeated_marker_refused",
@@ -250,7 +244,11 @@ MUTANTS: Final = (
         "The sequence numbers of the previous transaction count in the next one.",
         "redpanda#5026: the first batch of a transaction is taken for a repeated one, and is lost.",
         ("T13", "T4", "T1", 17),
-        rewrite(ProducerStates, "record_marker", ("entry.batches.clear()", "pass")),
+        rewrite(
+            ProducerEntry,
+            "marker_appended",
+            ("self._begin_epoch(header.producer_epoch)", "self.epoch = header.producer_epoch"),
+        ),
     ),
     _mutant(
         "stable_offset_ignores_open_transactions",

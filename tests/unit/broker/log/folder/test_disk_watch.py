@@ -17,7 +17,7 @@ def test_a_full_disk_is_one_line_and_then_a_count(caplog: pytest.LogCaptureFixtu
     disk, clock, changes = FakeFileSystem(), FakeClock(), list[int]()
     disk.pwrite(disk.open("/file", create=True), bytes(10_000), 0)
     watch = DiskWatch(DiskGauge(100), disk, "/", clock)
-    watch.on_change = lambda: changes.append(watch.gauge.state)
+    watch.add_listener(lambda: changes.append(watch.gauge.state))
 
     def lines(free_bytes: int, seconds: int) -> list[str]:
         disk.capacity = disk.used + free_bytes

@@ -59,7 +59,7 @@ def test_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_only_onc
 def test_at_the_bound_only_precautions_give_way_and_that_is_told() -> None:
     folder = Folder(bytes_max=10 * BATCH_BYTES)
     dropped: list[tuple[SetAside, bool]] = []
-    folder.folders.on_dropped = lambda *told: dropped.append(told)
+    folder.folders.watch_drops(lambda *told: dropped.append(told))
     kept, older, newer = folder.copy(16), folder.copy(17, PRECAUTION), folder.copy(18, PRECAUTION)
     with pytest.raises(NoRoomError, match=r"log\.set\.aside\.bytes"):
         folder.copy(13)

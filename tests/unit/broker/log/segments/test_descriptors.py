@@ -242,6 +242,9 @@ def test_a_pool_keeps_what_was_opened_last() -> None:
         recently_used = True
         is_open = True
 
+        def mark_unused(self) -> None:
+            self.recently_used = False
+
         def release_descriptor(self) -> bool:
             self.is_open = False
             return True
