@@ -19,6 +19,11 @@ class MemoryScale:
 
     @property
     def is_reduced(self) -> bool:
+        """True if the buffers are smaller than their full sizes.
+
+        Each branch on this is a second behaviour to test. Say there why the careful one does not suit every node, and
+        add a case to tests/integration/security/test_memory_modes.py.
+        """
         return self.factor < 1
 
     def of(self, full_size: int, *, at_least: int = 1) -> int:

@@ -220,7 +220,11 @@ def _mechanisms(settings: SaslConfig, broker: BrokerContext) -> Mechanisms:
 
 
 def _limit_socket_buffers(bound: socket.socket) -> None:
-    """Shrinks the kernel's buffers for the connections of a port, because cgroups of version 2 count them, too."""
+    """Shrinks the kernel's buffers for the connections of a port, because cgroups of version 2 count them, too.
+
+    Only a node with a small memory limit does this. Linux no longer adapts a buffer whose size was set, which limits
+    the throughput of links with a long round trip.
+    """
     if MEMORY_SCALE.is_reduced:
         for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
             bound.setsockopt(socket.SOL_SOCKET, option, MEMORY_SCALE.of(_SOCKET_BUFFER_BYTES))

@@ -23,7 +23,7 @@ from ...transport.budget import Budget
 from ...transport.channels import CLIENT_CALLS_MAX
 from ..access.long_requests import LONG_REQUEST_SECONDS, LongRequests
 from ..access.unsent_responses import UnsentResponses
-from ..replication.large_responses import UNREAD_MS_MAX, LargeResponses
+from ..replication.large_responses import LargeResponses
 from ..replication.slow_appends import UNPREPARED_BYTES_MAX
 from .peer import peer_address
 
@@ -58,9 +58,9 @@ class GrpcMemory:
         self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * MEMORY_SCALE.of(UNPREPARED_BYTES_MAX))
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
         self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
-        self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
         self.decompressing: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # by user
         self.long_requests: Final = LongRequests(self.calls)
+        self.limits_arrivals: Final = MEMORY_SCALE.is_reduced  # see `reserve_arrival`
         self._announced = Budget[object]("grpc_announced", MEMORY_SCALE.of(REQUEST_BYTES_MAX) // 2)
         self._waiting_producers = asyncio.Lock()
         self._waiting_producers_of: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by user
@@ -89,7 +89,13 @@ class GrpcMemory:
 
         gRPC receives a whole message for each stream that is being read, so only a few may be read at a time.
         If `size_bytes` is an estimate, the body corrects it with the function that it is given.
+
+        Only a node with a small memory limit waits, because a few hundred producers would get it killed. Elsewhere,
+        senders on slow links, or hostile ones that never send, would delay all other producers for no gain.
         """
+        if not self.limits_arrivals:
+            yield lambda _: None
+            return
         announced = self._announced
         # A user waits for its own share first, so that it cannot block the line of all users.
         async with self._waiting_producers_of.setdefault(user, asyncio.Lock()):
@@ -212,19 +218,13 @@ class GrpcConnection:
 
     @property
     def is_full(self) -> bool:
-        return self._unread_bytes >= UNREAD_BYTES_MAX or self.is_expelled or self._is_user_full()
-
-    def _is_user_full(self) -> bool:
-        responses = self._memory.responses
-        if responses.is_reduced:
-            return responses.must_wait(self.user)
-        return responses.held_by(self.user) > 0 and responses.available(self.user) < COPIES * USUAL_BATCH_BYTES_MAX
+        return self._unread_bytes >= UNREAD_BYTES_MAX or self.is_expelled or self._memory.responses.is_full(self.user)
 
     async def admit(self) -> None:
         """Returns once the connection and its user may have another response with records."""
         while self.is_full:
             if self._unread_bytes < UNREAD_BYTES_MAX and not self.is_expelled:
-                await self._wait_for_user()
+                await self._memory.responses.wait_for_turn(self.user)
                 continue
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting[future] = None
@@ -232,24 +232,6 @@ class GrpcConnection:
                 await future
             finally:
                 self._waiting.pop(future, None)
-
-    async def _wait_for_user(self) -> None:
-        """Waits until the user has memory for another response.
-
-        A connection that does not read must not stop the user's others forever, so it is closed after a while.
-        """
-        responses = self._memory.responses
-        if responses.is_reduced:
-            await responses.wait_for_turn(self.user)
-            return
-        now_s = asyncio.get_running_loop().time
-        responses.report("paused", self.user)
-        async with self._memory.turns.setdefault(self.user, asyncio.Lock()):  # so that only one call keeps looking
-            while self._is_user_full():
-                slowest = min(responses.holders_of(self.user), key=lambda holder: holder.idle_since())
-                if now_s() - slowest.idle_since() > UNREAD_MS_MAX / 1000:
-                    responses.close(slowest)
-                await asyncio.sleep(_LOOK_SECONDS)
 
     async def until_free(self, size_bytes: int) -> None:
         """Returns when a response of this size may be made."""

@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple
 import grpc
 import grpc.aio
 
-from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
@@ -129,7 +128,7 @@ class _Call:
         try:
             if method.is_limited:
                 await connection.wait_for_turn()
-            if method.is_single_produce and MEMORY_SCALE.is_reduced:
+            if method.is_single_produce:
                 async with self._memory.reserve_arrival(connection.user, _EXPECTED_PRODUCE_BYTES) as correct:
                     self._correct_reservation = correct
                     return await self._run_method(context)
@@ -159,7 +158,7 @@ class _Call:
                 request = await read_next(context)
             if request is grpc.aio.EOF:
                 return
-            if MEMORY_SCALE.is_reduced and isinstance(request, ProduceRequest):
+            if isinstance(request, ProduceRequest):
                 announced_bytes = request.announced_bytes
             yield request
             del request  # an idle stream must not keep its last one

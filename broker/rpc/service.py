@@ -14,7 +14,6 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final
 
-from ...cluster.memory_scale import MEMORY_SCALE
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto import broker_pb2, broker_pb2_grpc
@@ -339,9 +338,9 @@ class BrokerService(
     def _produce_response(
         self, client: ClientView, request: broker_pb2.ProduceRequest, outcomes: Sequence[ProduceOutcome]
     ) -> broker_pb2.ProduceResponse:
-        response = broker_pb2.ProduceResponse(request_id=request.request_id)
-        if MEMORY_SCALE.is_reduced:
-            response.wants_announcements = True
+        response = broker_pb2.ProduceResponse(
+            request_id=request.request_id, wants_announcements=self.memory.limits_arrivals
+        )
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
             message = outcome.message
             if outcome.error:

@@ -103,7 +103,8 @@ def codec_lock() -> asyncio.Lock:
     """Returns a lock with which a part of the broker expands one batch at a time.
 
     The largest batch does not shrink with a memory limit, so all parts then get the same lock. Its holder must
-    therefore not wait for another part, such as for an append.
+    therefore not wait for another part, such as for an append. With enough memory, each part has its own lock,
+    because producers would otherwise wait while a consumer's batch or a delayed one is expanded.
     """
     return _SHARED_CODEC_LOCK if MEMORY_SCALE.is_reduced else asyncio.Lock()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -82,6 +83,21 @@ def test_grpc_consumers_are_served_in_order_even_if_one_gives_up() -> None:
         consumers.pop(1).cancel()
         await asyncio.gather(*consumers)
         assert served == [1, 3, 4]
+
+    run_as_a_broker_does(main())
+
+
+def test_the_waiting_fetches_of_one_user_do_not_all_go_before_another_user() -> None:
+    async def main() -> None:
+        unsent = UnsentResponses()
+        other = hold(unsent, "other", 32 * MIB)
+        served = []
+        for user in ("ann", "ann", "ann", "bob"):
+            unsent.wait_for_turn(user).add_done_callback(partial(lambda user, _: served.append(user), user))
+        unsent.release(other)
+        unsent.settle()
+        await soon(lambda: len(served) == 4)
+        assert served == ["ann", "bob", "ann", "ann"]
 
     run_as_a_broker_does(main())
 

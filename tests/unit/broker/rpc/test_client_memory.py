@@ -9,6 +9,7 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Any, ClassVar
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -286,7 +287,7 @@ def test_a_connection_waits_while_its_responses_are_unread_and_others_do_not() -
     run_virtual(main)
 
 
-def test_a_user_with_many_unread_responses_waits_and_in_the_end_loses_its_slowest_connection() -> None:
+def test_a_user_with_many_unread_responses_waits_and_in_the_end_loses_its_stalled_connections() -> None:
     async def main(_: VirtualLoop) -> None:
         memory = GrpcMemory(LargeResponses(FakeClock()))
         port = 1
@@ -298,8 +299,43 @@ def test_a_user_with_many_unread_responses_waits_and_in_the_end_loses_its_slowes
         await asyncio.wait_for(memory.of(f"ipv4:{OTHER}:1").admit(), 1)
         await asyncio.sleep(UNREAD_MS_MAX / 1000 - 1)
         assert not waiting.done() and not memory.expelled
+        reading = memory.of("ipv4:127.0.0.1:1")
+        reading.hold(1)()
         await waiting
-        assert list(memory.expelled) == ["ipv4:127.0.0.1:1"]
+        assert reading.peer not in memory.expelled
+        assert memory.responses.total == UNREAD_BYTES_MAX + memory.responses.limit // 4
+
+    run_virtual(main)
+
+
+def test_a_small_stalled_connection_does_not_stop_its_user_forever_while_others_leave_little_free() -> None:
+    async def main(_: VirtualLoop) -> None:
+        memory = GrpcMemory(LargeResponses(FakeClock()))
+        responses = memory.responses
+        for number in range(31):
+            responses.set(Mock(idle_since=asyncio.get_running_loop().time), f"user-{number}", responses.limit // 32)
+        stalled = memory.of("ipv4:127.0.0.1:1")
+        stalled.hold(responses.limit // 64)
+        await asyncio.wait_for(memory.of("ipv4:127.0.0.1:2").admit(), UNREAD_MS_MAX / 1000 + 1)
+        assert list(memory.expelled) == [stalled.peer]
+        assert responses.actions["closed"] == 1
+
+    run_virtual(main)
+
+
+def test_calls_that_wait_for_their_turn_cause_no_work_until_it_comes() -> None:
+    async def main(_: VirtualLoop) -> None:
+        memory = GrpcMemory(LargeResponses(FakeClock()))
+        responses = memory.responses
+        slow = Mock(idle_since=Mock(side_effect=asyncio.get_running_loop().time))
+        responses.set(slow, "127.0.0.1", responses.limit // 2)
+        calls = [asyncio.create_task(memory.of("ipv4:127.0.0.1:1").admit()) for _ in range(100)]
+        await asyncio.sleep(5)
+        assert responses.actions["paused"] == len(calls)
+        assert slow.idle_since.call_count < len(calls)
+        responses.release(slow)
+        responses.settle()
+        await asyncio.gather(*calls)
 
     run_virtual(main)
 

@@ -356,7 +356,7 @@ async def test_the_share_sessions_of_a_user_have_only_so_many_partitions(it: Sha
 @with_share_leader()
 async def test_nothing_is_acquired_while_a_memory_limit_leaves_no_room(it: ShareLeader) -> None:
     unsent: Any = it.broker.context.unsent_responses
-    unsent.is_reduced = True
+    unsent._is_reduced = True
     other = Mock(idle_since=asyncio.get_running_loop().time)
     unsent.set(other, "other", unsent.limit)
     async with listening(it) as served, member_of(it, served) as member:
