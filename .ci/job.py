@@ -88,10 +88,14 @@ class Job:
         """Runs Python in the environment for development, where it can import the modules of tests/."""
         self.run(f"make --silent dev && PYTHONPATH=tests .venv/bin/python -u {arguments}")
 
-    def tests(self, workers: int = 3, *, job: str = "", seed: str = "") -> None:
-        """Runs the tests that tests/harness/jobs.py gives to this job, or another. TEST_WORKERS overrides `workers`."""
+    def tests(self, workers: int = 3, *, job: str = "", seed: str = "", options: str = "") -> None:
+        """Runs the tests that tests/harness/jobs.py gives to this job, or another.
+
+        TEST_WORKERS overrides `workers`. The `options` are passed to pytest.
+        """
         worker_count = os.environ.get("TEST_WORKERS", workers)
-        self.run(f"make test-all JOB={job or self.name} TEST_WORKERS={worker_count} TEST_SEED={seed}")
+        command = f"make test-all JOB={job or self.name} TEST_WORKERS={worker_count} TEST_SEED={seed}"
+        self.run(f'PYTEST_ADDOPTS="$PYTEST_ADDOPTS {options}" {command}' if options else command)
 
     def install(self, *programs: str) -> None:
         """Installs missing programs if possible. Otherwise, the tests that need them skip themselves."""

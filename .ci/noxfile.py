@@ -8,6 +8,7 @@ from job import SEED, Job, job_in
 
 JAVA = ("javac", "mvn")
 POSTGRESQL = "pg_ctlcluster"
+SMALL_MEMORY = "--memory-limit=256"
 
 
 # The default checks every change. All its seeds are fixed, so an old bug does not fail an unrelated change.
@@ -40,9 +41,10 @@ def simulator(job: Job) -> None:
 
 @job_in("default")
 def main_paths(job: Job) -> None:
-    """The main path of each feature and client, with real processes."""
+    """The main path of each feature and client, with real processes, without a memory limit and with a small one."""
     job.install("kcat")
     job.tests()
+    job.tests(options=SMALL_MEMORY)
 
 
 # An area has the other tests of one part of Klamm. Most of them start real processes.
@@ -92,7 +94,7 @@ def recovery(job: Job) -> None:
 @job_in("areas")
 def security(job: Job) -> None:
     """TLS, logins, permissions and hostile input."""
-    job.install("kcat")
+    job.install("ip", "kcat")
     job.tests()
 
 
@@ -195,8 +197,9 @@ def disasters(job: Job) -> None:
 
 @job_in("search")
 def fuzz(job: Job) -> None:
-    """Damaged requests."""
+    """Damaged requests, without a memory limit and with a small one."""
     job.python(f"-m campaigns.fuzz --frames 100000 --seed {SEED}")
+    job.python(f"-m campaigns.fuzz --frames 100000 --seed {SEED} {SMALL_MEMORY}")
 
 
 @job_in("search")

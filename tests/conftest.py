@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 import typer.main
 from harness.compiled import skip_if_compiled
+from harness.memory_limits import variables_for_limit
 from harness.watchdog import Watchdog, refuse_fork
 from hypothesis import HealthCheck, settings
 from klamm.deploy.machine.launcher import LAUNCHER
@@ -63,7 +64,13 @@ LONG_FOLDERS = ("tests/smoke/", "tests/integration/", "tests/contract/", "tests/
 COLLECTS_BACKWARDS = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 2 == 1
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--memory-limit", type=int, metavar="MIB", help="real nodes behave as under this memory limit")
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if (limit_mib := config.getoption("--memory-limit", None)) is not None:
+        os.environ.update(variables_for_limit(limit_mib))
     config.pluginmanager.register(Watchdog(), "watchdog")
     os.fork = refuse_fork
 

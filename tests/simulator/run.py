@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final
 
+from harness.memory_limits import limit_in_this_process
 from klamm.client import NewTopic
 from simulator.access_faults import keep_permitting
 from simulator.damage.operator import Operator
@@ -185,6 +186,7 @@ def run_script(
         "delays_ms": (0.2, 0.5),
         "faults": (),
         "has_damage": True,
+        "memory_limit_mib": None,
         **changes,
         "broker_settings": {**drawn.broker_settings, **SCRUB_SETTINGS, **changes.get("broker_settings", {})},
     }
@@ -217,7 +219,8 @@ def run_plan(
 
     error: BaseException | None = None
     try:
-        simulate(plan.seed, main, brokers=plan.brokers)
+        with limit_in_this_process(plan.memory_limit_mib):
+            simulate(plan.seed, main, brokers=plan.brokers)
     except Exception as failure:  # noqa: BLE001 - any error is an outcome
         error = failure
     world = worlds[0]

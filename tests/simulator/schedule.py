@@ -157,6 +157,9 @@ BAD_LINKS: Final = (
     "cut_one_way",
 )
 """The faults of links that still carry something. Only the world `links` has them."""
+SMALL_MEMORY: Final = 0.3
+"""The share of runs in which the brokers have one of `MEMORY_LIMITS_MIB`, also drawn independently."""
+MEMORY_LIMITS_MIB: Final = (192, 256, 1024)
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -196,6 +199,8 @@ class Plan:
     """True if files may be damaged. Then the scrub is fast, and the promise (rule 45) is checked."""
     between_nodes_ms: float = 0.0
     """What each message between two nodes takes in addition. This is no fault: the bounds on progress hold."""
+    memory_limit_mib: int | None = None
+    """The memory limit of each broker."""
 
     @property
     def has_permissions(self) -> bool:
@@ -263,6 +268,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         faults.sort(key=lambda fault: fault.at_ms)
     if not prefer and Random(f"{seed} lasting").random() < LASTING:
         faults.append(Fault(faults[-1].at_ms + LASTING_MS, "calm", 0))
+    memory = Random(f"{seed} memory")
     return Plan(
         seed=seed,
         brokers=brokers,
@@ -272,6 +278,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
         workload=random.getrandbits(32),
         broker_settings=_drawn(random, BROKER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
         controller_settings=_drawn(random, CONTROLLER_SETTINGS) | (AUTHORIZER if has_permissions else {}),
+        memory_limit_mib=memory.choice(MEMORY_LIMITS_MIB) if memory.random() < SMALL_MEMORY else None,
     )
 
 

@@ -10,6 +10,7 @@ import argparse
 import sys
 from time import perf_counter
 
+from harness.memory_limits import limit_in_this_process
 from klamm.proto.build_info import BUILD
 
 from campaigns.fuzz.campaign import campaign
@@ -21,11 +22,13 @@ def main() -> int:
     parser.add_argument("--frames", type=int, default=1_000_000, help="how many requests, by all attackers together")
     parser.add_argument("--seed", type=int, default=0, help="decides the requests")
     parser.add_argument("--who", nargs="+", choices=[who.name.lower() for who in Who], help="only these attackers")
+    parser.add_argument("--memory-limit", type=int, metavar="MIB", help="the broker behaves as under this memory limit")
     given = parser.parse_args()
     attackers = [who for who in Who if given.who is None or who.name.lower() in given.who]
     begun_s, failed = perf_counter(), False
-    for who in attackers:
-        failed |= campaign(who, given.frames // len(attackers), given.seed)
+    with limit_in_this_process(given.memory_limit):
+        for who in attackers:
+            failed |= campaign(who, given.frames // len(attackers), given.seed)
     outcome = "with faults" if failed else "no fault"
     print(f"{given.frames} requests to the {BUILD} build in {perf_counter() - begun_s:.0f} s, {outcome}")
     return int(failed)

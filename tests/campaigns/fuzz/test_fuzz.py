@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from harness.kafka_listener import handlers
+from harness.memory_limits import BOTH_MODES, limit_in_this_process
 
 from campaigns.fuzz.campaign import attack
 from campaigns.fuzz.plan import Who
@@ -15,8 +16,10 @@ FRAMES = 2_000
 
 
 @pytest.mark.parametrize("who", Who, ids=lambda who: who.name.lower())
-def test_no_request_harms_the_broker(who: Who) -> None:
-    report = attack(who, FRAMES, seed=1, quick=True)
+@pytest.mark.parametrize("limit_mib", BOTH_MODES)
+def test_no_request_harms_the_broker(who: Who, limit_mib: int | None) -> None:
+    with limit_in_this_process(limit_mib):
+        report = attack(who, FRAMES, seed=1, quick=True)
     assert not report.faults, "\n\n".join(fault.text for fault in report.faults.values())
     assert report.frames >= FRAMES
 

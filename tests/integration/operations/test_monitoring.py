@@ -57,6 +57,16 @@ class Scrape:
 
 
 @pytest.mark.job("main-paths")
+def test_the_brokers_report_the_memory_limit_of_this_run(cluster: LocalCluster, pytestconfig: pytest.Config) -> None:
+    scrape = Scrape(cluster)
+    limit_mib = pytestconfig.getoption("--memory-limit")
+    if limit_mib is None:
+        assert scrape.sum("klamm_memory_buffer_factor") > 0
+    else:
+        assert scrape.sum("klamm_memory_limit_bytes") == len(cluster.metrics_urls) * (limit_mib << 20)
+
+
+@pytest.mark.job("main-paths")
 def test_produced_and_consumed_records_are_counted(cluster: LocalCluster) -> None:
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for number in range(300):

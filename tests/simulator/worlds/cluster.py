@@ -15,6 +15,7 @@ import random as global_random
 import sys
 import time
 import warnings
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -366,7 +367,7 @@ def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], 
         with _chance_and_time(loop, seed), aiokafka_in_order(), threads_in_line(), _no_set_of_tasks(), _small_logs():
             world = ClusterWorld(loop, seed, **shape)
             loop.set_exception_handler(lambda _, context: world.note_problem(context))
-            with _grpc(world):
+            with _grpc(world), _codec_lock_per_process():
                 try:
                     return loop.run_until_complete(main(world))
                 finally:
@@ -434,6 +435,22 @@ def _small_logs() -> Iterator[None]:
         patch(f"{snapshots}._WEIGHT", 1),
         patch("klamm.broker.log.segments.segment._LARGE_BYTES", 1_000),
     ):
+        yield
+
+
+@contextmanager
+def _codec_lock_per_process() -> Iterator[None]:
+    """Separates the lock that a process with a memory limit has once. A killed broker would otherwise keep it."""
+    locks: defaultdict[Process | None, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    class OwnLock:
+        async def __aenter__(self) -> None:
+            await locks[current_process.get()].acquire()
+
+        async def __aexit__(self, *_: object) -> None:
+            locks[current_process.get()].release()
+
+    with patch("klamm.broker.replication.batches.batch_preparation._SHARED_CODEC_LOCK", OwnLock()):
         yield
 
 

@@ -46,8 +46,9 @@ class World(NamedTuple):
 def play_plan(plan: Plan) -> list[str]:
     """Runs a whole cluster in the manner of `World.play`."""
     outcome = run_plan(plan)
+    memory_limit = "" if plan.memory_limit_mib is None else f" with {plan.memory_limit_mib} MiB"
     events = [
-        f"{plan.brokers} brokers, delays {plan.delays_ms} ms, topics {plan.topics}",
+        f"{plan.brokers} brokers{memory_limit}, delays {plan.delays_ms} ms, topics {plan.topics}",
         *outcome.transcript.splitlines(),
         f"acked {outcome.acked}, simulated {outcome.simulated_s:.1f} s",
     ]
