@@ -58,6 +58,14 @@ def cluster(job: Job) -> None:
 
 
 @job_in("areas")
+def network(job: Job) -> None:
+    """Real nodes on delayed, lossy, narrow and cut links."""
+    job.require("ip")
+    job.python("-m harness.network")
+    job.tests(workers=4)  # these tests mostly wait
+
+
+@job_in("areas")
 def sdk(job: Job) -> None:
     """The SDK, services, the examples and plain gRPC."""
     job.install("ip", "npm", POSTGRESQL)

@@ -39,6 +39,7 @@ JOB_OF_FOLDER: Final = {
     "contract/processors": "processors",
     "integration/cluster": "cluster",
     "integration/console": "console",
+    "integration/network": "network",
     "integration/operations": "operations",
     "integration/queues": "queues",
     "integration/recovery": "recovery",
