@@ -303,7 +303,7 @@ class PartitionLog:
         if header is None:
             header = parse_header(batch)
         has_producer = header.producer_id >= 0
-        is_marker = has_producer and header.is_control
+        is_marker = has_producer and header.attributes & CONTROL_FLAG != 0
         if has_producer and self.damage.producers_unknown_from is not None:
             raise self.damage.state_error()
         if has_producer and not is_marker:

@@ -317,7 +317,7 @@ class LeaderReplica:
         return prepared
 
     def _is_duplicate(self, header: RecordBatchHeader) -> bool:
-        if header.is_control:
+        if header.attributes & CONTROL_FLAG:
             return False
         try:
             return self._log.producer_states.check(header, self.is_first) is not None

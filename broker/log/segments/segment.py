@@ -347,7 +347,7 @@ class Segment:
         """Adds a written batch at `position` to the indexes; the segment now ends after it."""
         if not position:
             self._first_timestamp = max_timestamp
-        largest = self.largest
+        largest = self._largest or self.largest  # each append comes here, and a property costs a call
         if max_timestamp > largest[0]:
             largest = self._largest = (max_timestamp, last_offset)
         if self._bytes_since_index_entry > self._interval:
