@@ -26,6 +26,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -38,6 +39,7 @@ from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
 from ..proto.errors import InconsistentClusterIdError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
+from ..transport.background import keep_running, start_awaited
 from ..transport.cancellation import end_tasks
 from ..transport.node_network import AWAITED_BROKERS_VARIABLE
 from ..transport.shielding import shielded
@@ -187,8 +189,8 @@ class BrokerServer:
         if self._stop.is_set():
             await self.wait_for_stop()
             return None
-        start = asyncio.create_task(self.start())
-        stop = asyncio.create_task(self._stop.wait())
+        start = start_awaited(self.start())
+        stop = start_awaited(self._stop.wait())
         await asyncio.wait({start, stop}, return_when=asyncio.FIRST_COMPLETED)
         if not start.done():
             start.cancel()
@@ -259,6 +261,11 @@ class BrokerServer:
         """Yields all metrics of the broker. There are none before it has registered."""
         if self._components is not None and self._components.lifecycle.is_registered:
             yield from self._components.metrics.families()
+
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Reports the background tasks that have failed lately as a problem of this broker."""
+        if self._components is not None:
+            self._components.replica_manager.partitions.problems.show_failed_tasks(names)
 
     @property
     def _is_serving(self) -> bool:
@@ -344,7 +351,7 @@ class BrokerServer:
     async def _open_logs(self, claim: FolderClaims, positions: Mapping[str, int]) -> None:
         """Opens the logs in a thread: recovery may take long, and a controller may run on the same event loop."""
         config = self._config
-        opening = asyncio.ensure_future(
+        opening = start_awaited(
             asyncio.to_thread(
                 open_log_dirs,
                 claim,
@@ -464,7 +471,7 @@ class BrokerServer:
         )
         await file_settings.publish()
         if file_settings.settings:
-            self._tasks.append(asyncio.create_task(file_settings.keep_published(), name="file-settings"))
+            self._tasks.append(keep_running(file_settings.keep_published, name="file-settings"))
 
     async def _serve(self) -> None:
         """Opens the listeners, and then asks the controllers to unfence the broker."""
@@ -504,16 +511,15 @@ class BrokerServer:
 
     def _start_watching(self) -> None:
         components = self.components
+        callers = components.service.parts.callers
         self._tasks += (
-            asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
-            asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
-            asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
-            asyncio.create_task(components.metrics.copies.watch(), name="copy-watch"),
-            asyncio.create_task(components.metrics.compaction.watch(), name="compaction-watch"),
-            asyncio.create_task(self._watch_connections(), name="connection-watch"),
-            asyncio.create_task(
-                components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"
-            ),
+            keep_running(partial(components.cut_off.run, self._cut_off_changed), name="cut-off-watch"),
+            keep_running(components.peer_watch.run, name="peer-watch"),
+            keep_running(components.metrics.queues.watch, name="queue-watch"),
+            keep_running(components.metrics.copies.watch, name="copy-watch"),
+            keep_running(components.metrics.compaction.watch, name="compaction-watch"),
+            keep_running(self._watch_connections, name="connection-watch"),
+            keep_running(partial(callers.forget_closed, components.connections.open_peers), name="callers"),
         )
 
     async def _watch_connections(self) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from ..proto.identifiers import NONE_ID
@@ -103,6 +103,17 @@ class Problems:
         self.event_counts[kind] += 1
         self.event_bytes[kind] += size_bytes
         self._changed()
+
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Reports the background tasks of this node that have failed lately. Without any, the problem ends."""
+        if not names:
+            self.clear("", NONE_ID, ProblemKind.TASK_FAILED)
+            return
+        message = (
+            "Background work has failed with an unexpected error. Look for `task_failed` in the node's log, and report "
+            f"it as a bug. If this lasts, restart the node. Tasks: {', '.join(names)}."
+        )
+        self.report("", NONE_ID, ProblemKind.TASK_FAILED, message)
 
     def has(self, topic: str, partition: int, kind: ProblemKind.ValueType) -> bool:
         """Returns True if this node has reported such a problem of its own."""

@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from ..client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic, RecordMetadata, TopicPartition
 from ..proto.errors import KafkaError, TopicAlreadyExistsError
+from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 
 PER_SECOND: Final = 20
@@ -65,7 +67,7 @@ class Load:
         self._reset()
         with contextlib.suppress(TopicAlreadyExistsError):
             await self._admin().create_topics([NewTopic(self.topic, PARTITIONS)])
-        self._tasks = [asyncio.create_task(work) for work in (self._keep(self._produce), self._keep(self._consume))]
+        self._tasks = [keep_running(partial(self._keep, work), name="load") for work in (self._produce, self._consume)]
 
     async def stop(self) -> None:
         tasks, self._tasks = self._tasks, []

@@ -9,6 +9,7 @@ from typing import Any, Final
 from ..client.operations.verify.cluster import Progress, verify
 from ..client.operations.verify.findings import Verification
 from ..proto.errors import KafkaError
+from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 
 
@@ -39,11 +40,14 @@ class Verifier:
         self.progress = Progress(0.0, 0, 0)
         self.result = None
         self.error = ""
-        self._task = asyncio.create_task(self._run(topic), name="verify-topic")
+        self._task = start_task(self._run(topic), name="verify-topic", on_failure=self._failed)
 
     async def stop(self) -> None:
         """Ends a verification that is running."""
         await end_tasks(self._task)
+
+    def _failed(self, error: Exception) -> None:
+        self.error = f"The comparison has met an unexpected {type(error).__name__}. See the console's log."
 
     async def _run(self, topic: str) -> None:
         try:

@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from ..client import AsyncAdmin
 from ..proto.errors import KafkaError
+from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 from ..transport.login_rate_limit import Attempt, LoginRateLimit
 from .load import Load
@@ -83,15 +84,12 @@ class Workspace:
     def begin(self, *, is_visited: bool = True) -> None:
         """Begins to follow the cluster. Before the first visit, only the history of the charts is needed."""
         if "sample" not in self._tasks:
-            self._tasks["sample"] = asyncio.create_task(self.sampler.run(), name="sample-cluster")
+            self._tasks["sample"] = keep_running(self.sampler.run, name="sample-cluster")
         if is_visited and "watch" not in self._tasks:
-            self._tasks["watch"] = asyncio.create_task(self.watcher.run(), name="watch-cluster")
+            self._tasks["watch"] = keep_running(self.watcher.run, name="watch-cluster")
 
     async def close(self) -> None:
         await end_tasks(*self._tasks.values())
-        for task in self._tasks.values():
-            if not task.cancelled():
-                task.result()
         await self.load.stop()
         await self.verifier.stop()
         if self._admin is not None:

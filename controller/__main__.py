@@ -93,6 +93,10 @@ class _Controller:
     def metrics(self) -> Iterable[Family]:
         return () if self._server is None else self._server.metrics()
 
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        if self._server is not None:
+            self._server.show_failed_tasks(names)
+
     def not_ready(self) -> str | None:
         return "the controller is starting" if self._server is None else self._server.not_ready()
 

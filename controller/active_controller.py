@@ -43,6 +43,7 @@ from ..proto.command_pb2 import (
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from ..proto.metadata_pb2 import MetadataRecord
+from ..transport.background import start_task
 from .change_audit import log_changes
 from .decisions.activation import first_producer_id
 from .decisions.features import update_problem
@@ -109,6 +110,7 @@ class ActiveController:
         is_broker_alive: Callable[[BrokerId], bool],
         on_active: Callable[[], None],
         on_resigned: Callable[[], None],
+        on_fatal: Callable[[Exception], None] | None = None,
         authorization: Authorization | None = None,
         first_users: Callable[[], Iterable[ScramCredential]] = tuple,
         problems: Problems | None = None,
@@ -118,6 +120,7 @@ class ActiveController:
         """Creates the controller, which is not active yet.
 
         :param file_settings: the cluster-wide settings in this controller's configuration file
+        :param on_fatal: stops the node if it leads the quorum but fails to become active, so that another one can
         :param first_users: returns the users to create, if this becomes the first active controller of a new cluster
         """
         self._node_id = node_id
@@ -128,6 +131,7 @@ class ActiveController:
         self._is_broker_alive = is_broker_alive
         self._on_active = on_active
         self._on_resigned = on_resigned
+        self._on_fatal = on_fatal
         self._authorization = authorization or Authorization()
         self._first_users = first_users
         self._best_logs = best_logs
@@ -164,7 +168,7 @@ class ActiveController:
         """Handles a change of the Raft node's role or term. LEADER is reported once the state machine is current."""
         self._resign()
         if role is RaftRole.LEADER and not self.history.is_behind:
-            self._becoming = asyncio.create_task(self._become_active(term), name="become-controller")
+            self._becoming = start_task(self._become_active(term), name="become-controller", on_fatal=self._on_fatal)
 
     async def stop(self) -> None:
         """Resigns, and ends the background tasks."""

@@ -21,6 +21,7 @@ from ..cluster.recovery import DENY_EVERYTHING, Recovery
 from ..proto.identifiers import NONE_ID
 from ..proto.metadata_pb2 import MetadataPosition
 from ..proto.problems_pb2 import ProblemKind
+from ..transport.background import start_task
 from .decisions.state import ControllerState
 
 logger = logging.getLogger(__name__)
@@ -72,7 +73,7 @@ class HistoryCheck:
         if state.history.contradicts(position, end_offset):
             self._conclude(broker_id, position)
         elif not self.is_behind and (self._confirming is None or self._confirming.done()):
-            self._confirming = asyncio.create_task(self._confirm(broker_id, position), name="confirm-behind")
+            self._confirming = start_task(self._confirm(broker_id, position), name="confirm-behind")
         return False
 
     async def stop(self) -> None:

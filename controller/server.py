@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ..cluster.clock import Clock
 from ..cluster.crash_probe import refuses_connections
@@ -25,6 +25,7 @@ from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
 from ..proto.identifiers import NONE_ID, NodeId
 from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
+from ..transport.background import keep_running, start_task
 from ..transport.channels import controller_server, open_node_port
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError
@@ -164,6 +165,7 @@ class ControllerServer:
             damaged_replicas=lambda: damaged_replicas(self._sessions.problems()),
             on_active=self._became_active,
             on_resigned=self._resigned,
+            on_fatal=on_failure,
             problems=self._problems,
         )
         self._metrics = ControllerMetrics(
@@ -201,6 +203,10 @@ class ControllerServer:
 
     def metrics(self) -> Iterator[Family]:
         return self._metrics.families()
+
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Reports the background tasks that have failed lately as a problem of this controller."""
+        self._problems.show_failed_tasks(names)
 
     def not_ready(self) -> str | None:
         """Returns what is missing before this controller takes part in a quorum with a leader, or None.
@@ -240,20 +246,22 @@ class ControllerServer:
         await self._raft.start()
         self._fill_spare_space_after(FIRST_SPARE_SPACE_S)
         await self._server.start()
-        self._keep_running(self._check_files(), "file-check")
+        self._tasks.append(start_task(self._check_files(), name="file-check", on_fatal=self._on_failure))
         if self._config.auto_leader_rebalance:
-            balance = keep_balanced(
+            balance = partial(
+                keep_balanced,
                 self._controller,
                 self._config.leader_imbalance_check_s,
                 lambda: self._sessions.full_brokers | self._recovery.unreachable_brokers,
                 lambda: damaged_replicas(self._sessions.problems()),
             )
-            self._keep_running(balance, "leader-balance")
+            self._tasks.append(keep_running(balance, name="leader-balance"))
         if self._with_broker:
-            leave = leave_during_maintenance(self._config.node_id, self._raft, self._machine)
-            self._keep_running(leave, "leave-during-maintenance")
+            leave = partial(leave_during_maintenance, self._config.node_id, self._raft, self._machine)
+            self._tasks.append(keep_running(leave, name="leave-during-maintenance"))
         if self._bootstrap:
-            self._keep_running(_find_quorum(self._raft, self._bootstrap, config.network), "find-quorum")
+            find = partial(_find_quorum, self._raft, self._bootstrap, config.network)
+            self._tasks.append(keep_running(find, name="find-quorum"))
         self._health.set_serving(True)
 
     async def stop(self) -> None:
@@ -300,16 +308,6 @@ class ControllerServer:
     def _fill_spare_space_after(self, seconds: float) -> None:
         if self._spare is not None:
             self._spare_filler = asyncio.get_running_loop().call_later(seconds, self._fill_spare_space)
-
-    def _keep_running(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        task = asyncio.create_task(work, name=name)
-        task.add_done_callback(self._task_ended)
-        self._tasks.append(task)
-
-    def _task_ended(self, task: asyncio.Task[None]) -> None:
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, Exception):
-            self._on_failure(error)
 
     def _listen(self) -> None:
         wanted = self._config.listen

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 import grpc
 import grpc.aio
+from google.protobuf.message import DecodeError
 
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import (
@@ -25,13 +26,14 @@ from ..proto.controller_pb2_grpc import ControllerServicer
 from ..proto.errors import ERROR_CODE_KEY, ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
 from ..proto.metadata_pb2 import MetadataBatch
+from ..transport.background import start_task
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
 from .metadata_log import snapshot_batches
 from .problems import cluster_report
 from .raft.contract import RaftRole
 from .raft.reconfiguration import Observer
 from .raft.voters import Voter
-from .session_driver import SessionDriver
+from .session_driver import SessionDriver, SessionStream
 from .state_machine import MetadataStateMachine
 
 logger = logging.getLogger(__name__)
@@ -116,7 +118,7 @@ class ControllerService(ControllerServicer):
     ) -> AsyncIterator[BrokerHeartbeatResponse]:
         """Receives heartbeats and sends responses. Ends when this controller is not active."""
         stream = self._sessions.open()
-        reader = asyncio.create_task(self._sessions.read(stream, request_iterator))
+        reader = start_task(self._read_heartbeats(stream, request_iterator), name="heartbeat-reader")
         try:
             while (response := await stream.next_response()) is not None:
                 yield self._sessions.stamped(stream, response)
@@ -124,8 +126,12 @@ class ControllerService(ControllerServicer):
             reader.cancel()
             self._sessions.closed(stream)
             await asyncio.wait({reader})
-            if not reader.cancelled() and (error := reader.exception()) is not None:
-                logger.info("broker_stream_failed error=%r", error)
+
+    async def _read_heartbeats(self, stream: SessionStream, heartbeats: AsyncIterator[BrokerHeartbeat]) -> None:
+        try:
+            await self._sessions.read(stream, heartbeats)
+        except (DecodeError, grpc.RpcError, grpc.aio.BaseError) as error:
+            logger.info("broker_stream_failed error=%r", error)
 
     async def ReportStall(
         self, request: ReportStallRequest, context: Context[ReportStallRequest, ReportStallResponse]

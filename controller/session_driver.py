@@ -13,7 +13,8 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final
 
 from ..cluster.broker import Endpoint
@@ -23,6 +24,7 @@ from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatR
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
+from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 from .active_controller import ActiveController
 from .elections.unclean_recovery import UncleanRecovery
@@ -208,7 +210,7 @@ class SessionDriver:
             self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
             self._act()
             self._act_after(self._crash_grace_ms + 1)
-            self._begin(self._probe(broker_id, broker_epoch), "session-probe")
+            self._keep(start_task(self._probe(broker_id, broker_epoch), name="session-probe"))
 
     async def _probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
         """Ends the grace of a broker early if its process is gone."""
@@ -224,8 +226,7 @@ class SessionDriver:
                         self._act()
                         return
 
-    def _begin(self, work: Coroutine[None, None, None], name: str) -> None:
-        task = asyncio.create_task(work, name=name)
+    def _keep(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -260,9 +261,11 @@ class SessionDriver:
         if self._proposer is None:
             return
         for proposal in self._sessions.tick(self._clock.monotonic_ms()):
-            self._begin(self._propose(self._proposer, proposal), "session-proposal")
+            retry = partial(self._retry_proposal, proposal)
+            self._keep(start_task(self._propose(self._proposer, proposal), name="session-proposal", on_failure=retry))
         if (election := self._recovery.next_command(self._clock.monotonic_ms(), self.is_alive)) is not None:
-            self._begin(self._elect(self._proposer, election), "election-proposal")
+            elect = self._elect(self._proposer, election)
+            self._keep(start_task(elect, name="election-proposal", on_failure=self._election_failed))
         for broker_id, stream in self._current.items():
             if stream.heartbeat is None:
                 continue
@@ -291,8 +294,15 @@ class SessionDriver:
                 proposal.broker_id,
                 response.error_message or ErrorCode.of(response.error_code).name,
             )
-            self._sessions.proposal_failed(proposal.broker_id, self._clock.monotonic_ms())
-            self._act_after(FAILED_PROPOSAL_RETRY_MS + 1)
+            self._retry_proposal(proposal)
+
+    def _retry_proposal(self, proposal: Proposal, _error: Exception | None = None) -> None:
+        self._sessions.proposal_failed(proposal.broker_id, self._clock.monotonic_ms())
+        self._act_after(FAILED_PROPOSAL_RETRY_MS + 1)
+
+    def _election_failed(self, _error: Exception) -> None:
+        """Lets a later tick propose the election again."""
+        self._recovery.command_ended(self._clock.monotonic_ms())
 
     async def _elect(self, proposer: ActiveController, command: Command) -> None:
         command.request_id = uuid.uuid4().bytes

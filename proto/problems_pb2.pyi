@@ -70,6 +70,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """the same, and the leader does not have those records either"""
     SETTINGS_REJECTED: _ProblemKind.ValueType  # 29
     """a broker cannot use settings that were changed while the cluster ran"""
+    TASK_FAILED: _ProblemKind.ValueType  # 30
+    """a background task of a node has lately failed with an unexpected error"""
     SET_ASIDE: _ProblemKind.ValueType  # 32
     """Notices: they last, and they are no fault.
     records that a replica had to remove are kept in a folder of their own
@@ -157,6 +159,8 @@ RECORDS_LOST: ProblemKind.ValueType  # 25
 """the same, and the leader does not have those records either"""
 SETTINGS_REJECTED: ProblemKind.ValueType  # 29
 """a broker cannot use settings that were changed while the cluster ran"""
+TASK_FAILED: ProblemKind.ValueType  # 30
+"""a background task of a node has lately failed with an unexpected error"""
 SET_ASIDE: ProblemKind.ValueType  # 32
 """Notices: they last, and they are no fault.
 records that a replica had to remove are kept in a folder of their own

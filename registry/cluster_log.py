@@ -25,6 +25,7 @@ from ..client import (
 from ..client.structs import SCHEMAS_TOPIC
 from ..proto.copies import earlier_topic_ids, read_only_message
 from ..proto.restores import Restore, id_floor
+from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 from ..transport.timeouts import GrowingTimeouts
 from .log import LogError, LogInfo, LogRecord, LogRestoredError, UnusableTopicError
@@ -106,7 +107,7 @@ class ClusterLog:
         self._id_floor = max([cluster.id_floor, *(id_floor(restore.time_ms) for restore in topic.restores)])
         self._is_restored = False
         if self._watcher is None:
-            self._watcher = asyncio.create_task(self._watch())
+            self._watcher = keep_running(self._watch, name="watch-restores")
         tombstone_retention_s = int(settings["delete.retention.ms"]) / 1000
         return LogInfo(cluster.cluster_id, self._topic_id, tombstone_retention_s, earlier_ids, self._id_floor)
 

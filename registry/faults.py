@@ -23,6 +23,7 @@ from ..faults.fault_rule import FaultRule
 from ..faults.registry_apis import REGISTRY_ID, registry_api_of, status_of, topic_of
 from ..faults.seen_request import SeenPartition, SeenRequest
 from ..proto.kafka_types import ConnectionCutError
+from ..transport.background import start_awaited
 
 _BODY_BYTES_MAX: Final = 64 << 20
 """Larger than the registry's own limit, so that it refuses a body that was truncated here."""
@@ -55,7 +56,7 @@ class _FaultyApp:
             await self._respond(self._agent.stream().serve(request, _Call(self._app, scope, body)), receive, send)
 
     async def _respond(self, served: asyncio.Future[_Response], receive: Receive, send: Send) -> None:
-        left = asyncio.ensure_future(_disconnect(receive))
+        left = start_awaited(_disconnect(receive))
         try:
             await asyncio.wait((served, left), return_when=asyncio.FIRST_COMPLETED)
             if served.done() and not served.cancelled():

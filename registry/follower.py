@@ -73,6 +73,9 @@ class Follower:
                 logger.debug("registry_read_failed error=%s", error)  # the caller that waits for it reports the error
                 self._failure = error if isinstance(error, UnusableTopicError) else None
                 await asyncio.sleep(_RETRY_S)
+            except Exception:
+                self._is_outdated = True  # some records may be applied in part, so the next run reads all of them again
+                raise
             self._progress.set()
             self._progress = asyncio.Event()
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+from functools import partial
 from typing import Any, Final
 
 import uvicorn
@@ -17,6 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from ..cluster.process.bounded_log import BoundedLog, BoundedRecords
 from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.settings.node_config import Address
+from ..transport.background import keep_running, start_task
 from ..transport.cancellation import end_tasks
 from ..transport.http_limits import HttpConnection, HttpLimits
 from ..transport.node_identity import node_names
@@ -150,7 +152,7 @@ class Listeners:
             except OSError as error:
                 raise _cannot_listen(listener, error) from error
             held.setblocking(False)
-            self._accepting.append(asyncio.create_task(self._accept(held, listener, config), name="accept"))
+            self._accepting.append(keep_running(partial(self._accept, held, listener, config), name="accept"))
 
     async def stop(self) -> None:
         """Refuses new connections, gives the requests under way some seconds, and closes all connections."""
@@ -173,7 +175,7 @@ class Listeners:
                 continue
             connection = Connection(address[0], self.limits)
             protocol = _Protocol(config, self._state, connection)
-            task = asyncio.create_task(self._run(connection, protocol, accepted, listener))
+            task = start_task(self._run(connection, protocol, accepted, listener), name="connection")
             self._serving.add(task)
             task.add_done_callback(self._serving.discard)
             await asyncio.sleep(0)  # lets the task count its connection, however many more are waiting

@@ -21,6 +21,7 @@ from cachetools import TLRUCache
 from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
 from ..proto.errors import KafkaError
+from ..transport.background import start_awaited
 from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
 from ..transport.shielding import shielded
 from .brokers import Brokers, Caller, Credentials, LoginRefusedError
@@ -96,7 +97,7 @@ class Logins:
         """Requests with the same credentials share one check."""
         task = self._under_way.get(digest)
         if task is None:
-            task = self._under_way[digest] = asyncio.create_task(self._check(digest, credentials, attempt))
+            task = self._under_way[digest] = start_awaited(self._check(digest, credentials, attempt))
             task.add_done_callback(lambda _: self._under_way.pop(digest))
         return await shielded(task)
 

@@ -7,7 +7,7 @@ import gc
 import logging
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -26,6 +26,7 @@ from ..proto.errors import (
     KafkaError,
 )
 from ..schemas.sandbox import Sandbox
+from ..transport.background import keep_running, start_awaited
 from ..transport.cancellation import end_tasks
 from .app import create_app
 from .brokers import Brokers
@@ -90,6 +91,7 @@ class RegistryServer:
         self._stop = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._problem: str | None = "starting"
+        self._failed_task_count = 0
 
     async def start_or_stop(self) -> str | None:
         """Starts the registry, unless it is told to stop first.
@@ -98,8 +100,8 @@ class RegistryServer:
         """
         self._listeners.hold()
         self._sandbox.start()  # while the topic is loaded, so that the first schema need not wait for it
-        loading = asyncio.create_task(self._load())
-        stopping = asyncio.create_task(self.wait_for_stop())
+        loading = start_awaited(self._load())
+        stopping = start_awaited(self.wait_for_stop())
         self._tasks += loading, stopping
         await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
         if self._stop.is_set():
@@ -112,7 +114,7 @@ class RegistryServer:
         self._listeners.serve(with_cors(with_readiness(app, self.not_ready), self._settings))
         self._problem = None
         if not self._settings.is_open:
-            self._tasks.append(asyncio.create_task(self._watch_brokers()))
+            self._tasks.append(keep_running(self._watch_brokers, name="watch-brokers"))
         return f"url={','.join(map(str, self._listeners.urls))}"
 
     def request_stop(self) -> None:
@@ -129,6 +131,10 @@ class RegistryServer:
         await self._listeners.stop()
         await asyncio.gather(self._store.close(), self._sandbox.close(), self._brokers.close())
 
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Counts them for the metrics. The registry stays ready, or one bug could take all instances out of service."""
+        self._failed_task_count = len(names)
+
     def not_ready(self) -> str | None:
         if self._stop.is_set():
             return "stopping"
@@ -137,6 +143,7 @@ class RegistryServer:
 
     def metrics(self) -> Iterator[Family]:
         yield gauge("klamm_registry_ready", "1 if /readyz says so.", int(self.not_ready() is None))
+        yield gauge("klamm_registry_failed_tasks", "Background tasks that have failed lately.", self._failed_task_count)
         limits = self._listeners.limits
         yield gauge("klamm_registry_connections", "Open connections of clients.", limits.connections.total)
         yield from budget_families([limits.connections, limits.requests, limits.responses])

@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, suppress
 from random import Random, SystemRandom
 from typing import Any, Final
 
+from ..transport.background import keep_running
 from ..transport.cancellation import end_tasks
 from .audit import Author, log_registry_change
 from .decision import Decision
@@ -113,9 +114,11 @@ class Store:
         await follower.load()
         self._follower = follower
         self.is_reachable = True
-        self._tasks = [asyncio.create_task(work()) for work in (follower.run, self._keep_up, self._renew_lease)]
-        for task in self._tasks:
-            task.add_done_callback(_log_failure)
+        self._tasks = [
+            keep_running(follower.run, name="follow-topic"),
+            keep_running(self._keep_up, name="upkeep"),
+            keep_running(self._renew_lease, name="renew-lease"),
+        ]
 
     async def close(self) -> None:
         """Stops reading, and closes the log."""
@@ -315,8 +318,3 @@ class Store:
         if self._follower is None:
             raise RegistryError(Code.STORE_ERROR, "The registry has not read its topic yet. Try again.")
         return self._follower
-
-
-def _log_failure(task: asyncio.Task[None]) -> None:
-    if not task.cancelled():
-        logger.error("registry_task_failed", exc_info=task.exception())

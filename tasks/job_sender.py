@@ -18,6 +18,7 @@ from ..client import AsyncAdmin, AsyncProducer
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, NodeNotReadyError
+from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 
 logger = logging.getLogger(__name__)
@@ -136,7 +137,7 @@ class _Probe:
         """Begins to ask, unless it is doing so already."""
         if self._task is None:
             self.reason = "no broker responds"
-            self._task = asyncio.create_task(self._wait_for_response(cluster))
+            self._task = start_task(self._wait_for_response(cluster), name="probe-brokers")
 
     def note_failed_send(self) -> None:
         if self.is_waiting and not self.is_outage:

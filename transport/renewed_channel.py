@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import grpc
 import grpc.aio
 
+from .background import start_task
 from .tls.certificates import Certificates, TlsStores
 
 if TYPE_CHECKING:
@@ -176,7 +177,7 @@ class RenewedChannel(grpc.aio.Channel):
             )
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+        task = start_task(work, name="channel-upkeep")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

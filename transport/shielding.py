@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 
+from .background import start_awaited
+
 T = TypeVar("T")
 
 
@@ -33,7 +35,7 @@ def _mark_as_seen(work: asyncio.Future[Any]) -> None:
 
 async def to_the_end(work: Awaitable[T]) -> T:
     """Returns the result of the work. Waits for it even if the caller is cancelled, because it may be in a thread."""
-    future = asyncio.ensure_future(work)
+    future = start_awaited(work)
     try:
         return await shielded(future)
     except asyncio.CancelledError:

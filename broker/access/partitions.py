@@ -23,6 +23,7 @@ from ...proto.identifiers import (
     TopicPartition,
 )
 from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
+from ...transport.background import start_awaited
 from ..bucket.downloading import Requester
 from ..delays.ladder import RETRY_FLAG
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
@@ -363,7 +364,7 @@ def _later_with_refused(
     async def merge() -> list[ProduceOutcome]:
         return with_refused(await appended, refused)
 
-    merged = asyncio.ensure_future(merge())
+    merged = start_awaited(merge())
     # Cancel `appended` explicitly, because the task would not do so if it were cancelled before it started.
     merged.add_done_callback(lambda _: appended.cancel())
     return merged

@@ -19,6 +19,7 @@ from ...cluster.clock import Clock
 from ...cluster.memory_scale import MEMORY_SCALE
 from ...proto.bucket_pb2 import BlockAborts
 from ...proto.records.batch import Buffer, batches
+from ...transport.background import report_failure, start_task
 from ...transport.budget import Budget
 from ...transport.cancellation import end_tasks
 from ..security.client_quotas import LOOK_MS, ClientQuotas
@@ -126,7 +127,7 @@ class Downloads:
         if self._quota_wait_ms(requester) or not self._take_memory(download, is_awaited=False):
             return False
         self._charge(download)
-        download.task = asyncio.create_task(self._download(download), name="download")
+        download.task = start_task(self._download(download), name="download")
         return True
 
     def forget_unused(self, *, at_once: bool = False) -> None:
@@ -149,6 +150,10 @@ class Downloads:
         except BucketError as error:
             download.outcome = error
             self.memory.release(download)
+        except Exception as error:  # noqa: BLE001 - without an outcome, the block's readers would wait forever
+            report_failure(error, name="download")
+            download.outcome = BucketError("the download has met an unexpected error")
+            self.memory.release(download)
         download.arrived_ms = self._clock.monotonic_ms()
         download.on_outcome(block, download.outcome if isinstance(download.outcome, BucketError) else None)
 
@@ -158,7 +163,7 @@ class Downloads:
         if not self._waiting_places.take(download, download.requester.owner, 1):
             raise BucketError("too many reads of this user wait for the bucket")
         self._waiting[download.requester, download.block] = download
-        download.task = asyncio.create_task(self._download_in_turn(download), name="download")
+        download.task = start_task(self._download_in_turn(download), name="download")
         return download
 
     async def _download_in_turn(self, download: _Download) -> None:

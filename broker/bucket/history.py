@@ -18,6 +18,7 @@ from ...cluster.clock import Clock
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerId
 from ...proto.records.batch import Buffer, parse_header
+from ...transport.background import start_task
 from ..log.errors import LargeBatchError
 from ..log.producers.open_transactions import AbortedTransaction
 from ..log.segments.batch_time import FindFirst, TimedOffset
@@ -95,15 +96,18 @@ class History:
         if self.loading is None:
             if self.list_error is not None and self._clock.monotonic_ms() < self._retry_ms:
                 raise self.list_error.with_traceback(None)
-            self.loading = asyncio.create_task(self._load(), name="object-list")
+            self.loading = start_task(self._load(), name="object-list", on_failure=self._load_failed)
         raise Downloading(self.loading)
+
+    def _load_failed(self, error: Exception) -> None:
+        self.list_error = error if isinstance(error, BucketError) else BucketError("the list of objects cannot be read")
+        self._retry_ms = self._clock.monotonic_ms() + RETRY_MS
 
     async def _load(self) -> None:
         try:
             self._take(await ObjectList.load(self._store, self._record(), self._list))
         except BucketError as error:
-            self.list_error = error
-            self._retry_ms = self._clock.monotonic_ms() + RETRY_MS
+            self._load_failed(error)
         finally:
             self.loading = None
         if self._awaited is not None:

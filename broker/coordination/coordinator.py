@@ -13,13 +13,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, TopicId, TopicPartition
+from ...transport.background import keep_running
 from ..replication.deadline_timer import DeadlineTimer
 from .entry import Entry
 from .keys import fits
@@ -64,7 +66,7 @@ class Coordinator(ABC, Generic[S]):
         self._topic = StateTopic(topic, lambda: self._image, submit, clock)
         self._timer: DeadlineTimer[Entry[Any]] = DeadlineTimer(clock, self._tick)
         self._shards: dict[int, S] = {}
-        self._loads: dict[S, asyncio.Task[None]] = {}
+        self._loads: dict[int, asyncio.Task[None]] = {}  # one for each shard
         self._background: list[asyncio.Task[None]] = []
         self._down = False
 
@@ -79,15 +81,9 @@ class Coordinator(ABC, Generic[S]):
 
     # --- life ---
 
-    def _run_in_background(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Runs until `shutdown`; a failure is fatal."""
-        task = asyncio.create_task(work, name=name)
-        task.add_done_callback(self._ended)
-        self._background.append(task)
-
-    def _ended(self, task: asyncio.Task[Any]) -> None:
-        if not task.cancelled():
-            self._guard(task.result)
+    def _run_in_background(self, work: Callable[[], Awaitable[None]], *, name: str) -> None:
+        """Keeps `work` running until `shutdown`."""
+        self._background.append(keep_running(work, name=name, on_fatal=self._on_fatal))
 
     def _guard(self, work: Callable[[], None]) -> None:
         try:
@@ -137,9 +133,7 @@ class Coordinator(ABC, Generic[S]):
             len(shard.waiters),
         )
         shard.close()
-        task = self._loads.pop(shard, None)
-        if task is not None:
-            task.cancel()
+        self._loads.pop(number).cancel()
 
     async def on_metadata(self, old: MetadataImage, new: MetadataImage) -> None:
         """Acts on a change, after the replica manager did. Shards are loaded in the background."""
@@ -165,10 +159,20 @@ class Coordinator(ABC, Generic[S]):
             opened.append(self._shards[number])
         # Only a few are loaded at the same time, and a long log may take seconds.
         for shard in sorted(opened, key=lambda shard: shard.log.high_watermark()):
-            task = asyncio.create_task(load(shard), name=f"load-{shard}")
-            self._loads[shard] = task
-            task.add_done_callback(self._ended)
-            task.add_done_callback(lambda _, shard=shard: self._loads.pop(shard, None))  # type: ignore[misc]
+            number = shard.log.partition
+            self._loads[number] = keep_running(partial(self._load, number), name="load", subject=str(shard))
+
+    async def _load(self, number: int) -> None:
+        """Loads a shard. An error concerns only this shard, or one bad record would stop each broker in turn."""
+        shard = self._shards[number]
+        try:
+            await load(shard)
+        except Exception:
+            if not shard.closed:  # it may be filled in part, so the next attempt gets an empty one
+                shard.close()
+                log = self._logs.open(TopicPartition(self._topic.name, number), shard.topic_id, shard.log.leader_epoch)
+                self._shards[number] = self._new_shard(log, shard.topic_id)
+            raise
 
     def shards(self) -> list[S]:
         """Returns all shards of this broker, including those that are still being loaded."""

@@ -14,6 +14,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
@@ -110,7 +111,7 @@ class ReplicaStateLog:
             records=encode_batch(records, self._clock.wall_ms(), producer),
             is_own_state=True,
         )
-        future = asyncio.ensure_future(self._replica_manager.appender.produce([request], ACKS_ALL, timeout_ms))
+        future = start_awaited(self._replica_manager.appender.produce([request], ACKS_ALL, timeout_ms))
         if future.done() and (error := future.result()[0].error) is not ErrorCode.NONE:
             return error
         outcome: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
@@ -135,7 +136,7 @@ class ReplicaStateLog:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         log = led[0].log
         end_offset = log.log_end_offset
-        outcome = asyncio.ensure_future(
+        outcome = start_awaited(
             self._replica_manager.appender.append_marker(
                 self._topic_partition, self._topic_id, marker, transaction_version, timeout_ms
             )

@@ -23,6 +23,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicId
+from ...transport.background import start_awaited
 from ..replication.deadline_timer import DeadlineTimer
 from .append_queue import AppendQueue, Write
 from .effects import Append, Effects, Reply, StateMachine, Ticket
@@ -253,7 +254,7 @@ class Shard(ABC, Generic[M]):
         NONE also means that `check` has just passed, so the caller need not repeat it.
         """
         ticket, future = self.waiters.begin(lambda error: error)
-        waiting = asyncio.ensure_future(work)
+        waiting = start_awaited(work)
 
         def decided(done: asyncio.Future[ErrorCode]) -> None:
             if not done.cancelled():

@@ -15,6 +15,7 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.topic_config import default_replication_factor
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
+from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
 from .keys import partition_of
@@ -70,7 +71,7 @@ class StateTopic:
         if self._creating is None or self._creating.done():
             if self._clock.monotonic_ms() < self._retry_at_ms:
                 return ErrorCode.COORDINATOR_NOT_AVAILABLE
-            self._creating = asyncio.create_task(self._create(), name=f"create-{self.name}")
+            self._creating = start_awaited(self._create(), name=f"create-{self.name}")
         return await shielded(self._creating)
 
     async def _create(self) -> ErrorCode:

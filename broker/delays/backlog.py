@@ -14,6 +14,7 @@ from ...cluster.delay_topics import target_of
 from ...proto.delays import SUFFIXES, WAITING_BYTES_LIMIT
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest
+from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ..log.partition_log import PartitionLog
 from ..peers.forwarder import Forwarder
@@ -67,7 +68,7 @@ class Backlog:
     def _measure_soon(self) -> None:
         self._was_asked = True
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._measure(), name="delay-backlog")
+            self._task = keep_running(self._measure, name="delay-backlog")
 
     async def _measure(self) -> None:
         """Measures until the writers are silent and the backlog is within its limits."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 
 from ...cluster.clock import Clock
@@ -14,14 +14,13 @@ from ...proto.delays import DEFAULT_WAITING_BYTES_MAX, INBOX_SUFFIX
 from ...proto.errors import ErrorCode, LeaderNotAvailableError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import TopicId, TopicIdPartition, TopicPartition
+from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ..peers.forwarder import Forwarder
 from ..replication.record_deletion import RecordDeletion
 from ..replication.replica_manager import ReplicaManager
 from .backlog import Backlog, waiting_bytes
 from .mover import HAND_OVER_MS, Mover, MoverHost
-
-logger = logging.getLogger(__name__)
 
 _WAIT_MS: Final = 5_000
 """How long a deletion waits for the followers, and how long a planned stop waits for the movers' current steps."""
@@ -87,18 +86,13 @@ class Movers(MoverHost):
         self._movers[key] = mover
         if topic.endswith(INBOX_SUFFIX):
             self._ensure_backlog(topic)
-        self._tasks[mover] = asyncio.create_task(self._run(mover), name="mover")
+        self._tasks[mover] = keep_running(partial(self._run, mover), name="mover", on_fatal=self._on_fatal)
         return mover
 
     async def _run(self, mover: Mover) -> None:
-        try:
-            await mover.run()
-        except Exception as error:  # the outermost loop of the task
-            logger.exception("mover_failed partition=%s-%d", mover.topic, mover.name.partition)
-            self._on_fatal(error)
-        finally:
-            del self._movers[mover.name]
-            del self._tasks[mover]
+        await mover.run()
+        del self._movers[mover.name]
+        del self._tasks[mover]
 
     async def stop(self, *, finishes_steps: bool) -> None:
         """Stops all movers.
@@ -113,6 +107,8 @@ class Movers(MoverHost):
         if finishes_steps and self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
         await end_tasks(*self._tasks.values())
+        self._movers.clear()
+        self._tasks.clear()
         while self._backlogs:
             _, backlog = self._backlogs.popitem()
             await backlog.stop()

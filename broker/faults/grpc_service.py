@@ -24,6 +24,7 @@ from ...proto import broker_pb2
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.errors import ErrorCode
 from ...proto.kafka_types import ConnectionCutError
+from ...transport.background import start_awaited
 from ...transport.ended_calls import end_call
 from ..access.view import ClientView
 from ..replication.partition_request import ProduceOutcome
@@ -145,7 +146,7 @@ class ServiceWithFaults(BrokerService):
         self, stream: Stream, append: Append, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
     ) -> Awaitable[Outcomes]:
         response = self.serve(stream, "Produce", ProduceCall(request, append, self._refuse_batch), client, context)
-        task = asyncio.ensure_future(_or_cut(response))
+        task = start_awaited(_or_cut(response))
         task.add_done_callback(lambda _: response.cancel())  # also if the task is cancelled before its first step
         return task
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from ...faults.agent.agent import Agent, Stream
 from ...proto import records_pb2 as pb
+from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
 from .grpc_context import EndedCall
@@ -51,7 +52,7 @@ class JobStream:
 
         :raises ConnectionCutError, EndedCall: a fault or the real service has ended the stream
         """
-        tasks = [asyncio.create_task(self._read_client(requests)), asyncio.create_task(self._read_service())]
+        tasks = [start_awaited(self._read_client(requests)), start_awaited(self._read_service())]
         for task in tasks:
             task.add_done_callback(self._pass_on_failure)
         try:

@@ -15,6 +15,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
 from ...proto.kafka_types import ConnectionCutError, WireReader
 from ...proto.records.batch import Buffer
+from ...transport.background import start_awaited
 from ..access.partitions import with_refused
 from ..kafka.context import RequestContext
 from ..kafka.handlers import fetch, produce
@@ -94,7 +95,7 @@ class ProduceCall(_BatchCall):
             else:
                 rest.append(topic._replace(partitions=[partition]))
         others = produce.handle_any(self._frame, self._request._replace(topics=rest), self._context) if rest else None
-        return asyncio.ensure_future(self._merge(_response_of(others), refused))
+        return start_awaited(self._merge(_response_of(others), refused))
 
     async def _merge(self, others: Awaitable[Parts | None], refused: dict[int, ProduceOutcome]) -> Parts:
         response = await others
@@ -238,7 +239,7 @@ def _response_of(result: Parts | Deferred | None) -> Awaitable[Parts | None]:
     if not isinstance(result, Deferred):
         response.set_result(result)
         return response
-    task = asyncio.ensure_future(_finished(result))
+    task = start_awaited(_finished(result))
     task.add_done_callback(lambda _: result.future.cancel())  # also if the task is cancelled before its first step
     return task
 

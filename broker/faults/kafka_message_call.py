@@ -12,6 +12,7 @@ from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto.errors import ErrorCode
+from ...transport.background import start_awaited
 from ..kafka.decoder import decode
 from ..kafka.messages import response_class
 from ..kafka.route import Route, encoded_response
@@ -96,8 +97,8 @@ class MessageCall:
 
     def _encoded(self, result: Any) -> Awaitable[bytes]:
         if type(result) is not bytes and inspect.isawaitable(result):
-            work = asyncio.ensure_future(result)
-            task = asyncio.ensure_future(self._wait_for(work))
+            work = start_awaited(result)
+            task = start_awaited(self._wait_for(work))
             task.add_done_callback(lambda _: work.cancel())  # also if the task is cancelled before its first step
             return task
         done: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()

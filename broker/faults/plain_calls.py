@@ -6,7 +6,6 @@ message with jobs a "ShareFetch", and each message with acknowledgements a "Shar
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -16,6 +15,7 @@ from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto import records_pb2 as pb
+from ...transport.background import start_awaited
 from .grpc_context import EndedCall
 from .seen_parts import error_name, first_error
 
@@ -147,7 +147,7 @@ class AcknowledgeCall:
         async def merged() -> Results:
             return [*await others, *refused]
 
-        return asyncio.ensure_future(merged())
+        return start_awaited(merged())
 
     def with_error(self, response: Results, rule: FaultRule) -> Results:
         return [_failed(outcome, rule) if self._fails(outcome.job_id, rule) else outcome for outcome in response]

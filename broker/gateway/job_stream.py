@@ -39,6 +39,7 @@ from ...proto.records_pb2 import (
     TakeJobsRequest,
     TakeJobsResponse,
 )
+from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..peers.forwarder import Forwarder
@@ -223,7 +224,7 @@ class JobStream:
         return self.caller.memory.is_expelled or not isinstance(self._failure, InvalidRequestError | None)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work, name="job-stream")
+        task = start_awaited(work, name="job-stream")
         self._tasks.add(task)
         task.add_done_callback(self._task_ended)
         return task

@@ -24,6 +24,7 @@ from ...proto.errors import (
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.key_hash import partition_for_key
 from ...proto.records_pb2 import NewRecord, Published, PublishRequest, PublishResponse
+from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..access.partitions import limit_wait
 from ..peers.decoding import HEADERS_MAX
@@ -88,7 +89,7 @@ class Publication:
         if count == 1:
             await self._append_each(topic, partitions)
             return self._response
-        tasks = [asyncio.create_task(self._append_each(topic, partitions)) for _ in range(count)]
+        tasks = [start_awaited(self._append_each(topic, partitions)) for _ in range(count)]
         try:
             await asyncio.gather(*tasks)
         finally:

@@ -139,7 +139,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     async def start(self) -> None:
         """Starts the task that removes expired offsets."""
-        self._run_in_background(self._expire(), "offsets-expiry")
+        self._run_in_background(self._expire, name="offsets-expiry")
 
     async def _expire(self) -> None:
         due = self._expiry_due

@@ -12,6 +12,8 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from ...transport.background import start_task
+
 TOGETHER_MAX: Final = 32
 _SHORT_TURN_SECONDS: Final = 0.002
 """After such a turn, one connection is enough. More would make the next turn longer, and so again ask for more."""
@@ -64,7 +66,7 @@ class PlainAcceptor:
 
     def _accepted(self) -> asyncio.BaseProtocol:
         for accepted, _ in self._backlog.take():
-            task = self._loop.create_task(self._connect(accepted))
+            task = start_task(self._connect(accepted), name="kafka-connect")
             self._connecting.add(task)
             task.add_done_callback(self._connecting.discard)
         return self._new_connection()

@@ -17,6 +17,7 @@ from typing import Any, Final, Never, Protocol
 
 from ...cluster.process.monitoring.metrics import Histogram
 from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, OutdatedVersionError, UnservedVersionError, WireError, WireReader
+from ...transport.background import start_awaited
 from ..access.client_warnings import NAME_LENGTH_MAX
 from ..access.client_watch import ClientWatch
 from ..security.identity import ClientIdentity
@@ -282,7 +283,7 @@ class Dispatcher:
             connection.respond(correlation_id, route, result)
         elif type(result) is not bytes and inspect.isawaitable(result):  # `isawaitable` is slow when it returns False
             slot = Slot(correlation_id, route, size, begun)
-            connection.respond_later(slot, asyncio.ensure_future(result), partial(encoded_response, route))
+            connection.respond_later(slot, start_awaited(result), partial(encoded_response, route))
             return
         else:
             connection.respond(correlation_id, route, encoded_response(route, result))

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.kafka_types import WireError
+from ...transport.background import start_awaited
 from ..security.login_state import LoginState, LoginStep
 from ..security.sasl.exchange import Exchange, Login, LoginError, LoginPostponedError, Response
 from .dispatch import HEADER, Dispatcher, Responder, read_client_id
@@ -131,7 +132,7 @@ class SaslLogin:
             if self._requests_left < 0:
                 raise WireError(f"more than {REQUESTS_BEFORE_LOGIN_MAX} requests before the login")
         if is_bare_token:
-            work = asyncio.ensure_future(self._take_bare_token(bytes(frame)))
+            work = start_awaited(self._take_bare_token(bytes(frame)))
             self._dispatcher.dispatch_bare_token(frame, connection, Deferred(work, self._send_bare_token))
             return
         key, version, _ = HEADER.unpack_from(frame)
@@ -190,7 +191,7 @@ class SaslLogin:
             response = self._exchange.take(token)
             if isinstance(response, Response):
                 return self._accept(response, version)
-            waiting = asyncio.ensure_future(self._wait_for(response, version))
+            waiting = start_awaited(self._wait_for(response, version))
             waiting.add_done_callback(partial(_close, response))
             return waiting
         except LoginError as error:

@@ -7,7 +7,6 @@ pause comes after them. Other connections that share the quota get no records un
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import struct
 from collections.abc import Coroutine, Generator
@@ -18,6 +17,7 @@ from types import coroutine
 from typing import Any, Final, Protocol
 
 from ...proto.kafka_types import Buffer
+from ...transport.background import start_awaited
 from .context import RequestContext
 from .messages import response_class
 from .route import Deferred, Parts, Route, encoded_response
@@ -51,7 +51,7 @@ def metered(connection: Throttled, route: Route, context: RequestContext, size: 
         return meter.answered(result)
     if not inspect.isawaitable(result):
         return meter.encoded(result)
-    response = asyncio.ensure_future(meter.wait_for(result))
+    response = start_awaited(meter.wait_for(result))
     if isinstance(result, Coroutine):
         response.add_done_callback(lambda _: result.close())  # if the client leaves at once, it has not begun
     return response

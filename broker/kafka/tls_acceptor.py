@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+from ...transport.background import keep_running, start_task
 from .backlog import Backlog
 from .connection_limits import ConnectionLimits
 from .unauthenticated_limits import UnauthenticatedLimits
@@ -58,7 +59,7 @@ class TlsAcceptor:
         self._loop = asyncio.get_running_loop()
         self._handshakes: set[asyncio.Task[None]] = set()
         bound.setblocking(False)
-        self._accepting = self._loop.create_task(self._accept())
+        self._accepting = keep_running(self._accept, name="tls-accept")
         self._accepting.add_done_callback(lambda _: bound.close())  # not while the event loop still looks at it
 
     def close(self) -> None:
@@ -77,7 +78,8 @@ class TlsAcceptor:
                 await asyncio.sleep(_PAUSE_SECONDS)
                 continue
             for client_socket, host in ((accepted, address[0]), *backlog.take()):
-                task = self._loop.create_task(self._shake_hands(client_socket, host, len(self._handshakes) + 1))
+                handshake = self._shake_hands(client_socket, host, len(self._handshakes) + 1)
+                task = start_task(handshake, name="tls-handshake")
                 self._handshakes.add(task)
                 task.add_done_callback(self._handshakes.discard)
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from ...cluster.process.file_system import sync_file
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import Offset
+from ...transport.background import start_awaited
 from ...transport.shielding import shielded
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .errors import DescriptorsExhaustedError, lacks_descriptors
@@ -130,7 +131,7 @@ class Flusher:
                 continue
             self._state.store_owed()
             self._write_indexes()
-            self._running = asyncio.ensure_future(self._flush_once(target))
+            self._running = start_awaited(self._flush_once(target))
             await shielded(self._running)
 
     async def pause(self) -> None:

@@ -26,6 +26,7 @@ from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
+from ...transport.background import keep_running, start_awaited
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, controller_channel
@@ -271,7 +272,7 @@ class ControllerClient:
     async def _ask_for_cluster_id(self, expected: str) -> str | None:
         """Asks all controllers in parallel, and returns the first id. Another than the expected one must wait."""
         other = None
-        probes = [asyncio.create_task(self._probe(link, ATTEMPT_TIMEOUT_MS)) for link in self._links.values()]
+        probes = [start_awaited(self._probe(link, ATTEMPT_TIMEOUT_MS)) for link in self._links.values()]
         try:
             for probe in asyncio.as_completed(probes):
                 response = await probe
@@ -339,8 +340,8 @@ class ControllerClient:
 
         :raises ControllerReplacedError: the work was cancelled
         """
-        task = asyncio.ensure_future(work)
-        replaced = asyncio.ensure_future(self._replaced(active))
+        task: asyncio.Task[T] = start_awaited(work)
+        replaced = start_awaited(self._replaced(active))
         try:
             await asyncio.wait({task, replaced}, return_when=asyncio.FIRST_COMPLETED)
             if task.done():
@@ -368,7 +369,7 @@ class ControllerClient:
 
     def _start_search(self) -> None:
         if (self._search is None or self._search.done()) and not self._closed:
-            self._search = asyncio.create_task(self._find_active(), name="find-active-controller")
+            self._search = keep_running(self._find_active, name="find-active-controller")
 
     async def _find_active(self) -> None:
         rounds = -FIRST_SEARCH_ROUNDS if self._network.socket_dir is not None and not self._epoch_seen else 0
@@ -405,7 +406,7 @@ class ControllerClient:
         best: ActiveController | None = None
         for link in self._links.values():
             if link not in probes and not self._network.lacks_socket(link.address):
-                probes[link] = asyncio.create_task(self._ask(link, ATTEMPT_TIMEOUT_MS))
+                probes[link] = start_awaited(self._ask(link, ATTEMPT_TIMEOUT_MS))
         now_s = asyncio.get_running_loop().time
         ends_s = now_s() + SEARCH_ROUND_MS / 1000
         while probes and (best is None or best.controller_epoch <= self._epoch_seen):

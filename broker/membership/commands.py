@@ -18,6 +18,7 @@ from ...cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, to
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode, NodeNotReadyError
 from ...proto.identifiers import NONE_ID, BrokerId
+from ...transport.background import start_task
 from .client import ControllerClient
 from .config_changes import ConfigChanges, names_dead_letter_topic
 from .config_description import ConfigDescriber
@@ -53,7 +54,7 @@ class AutomaticCreation:
         delay_s = self.delay_s if slowly else 0.0
         new = [name for name in names if name not in self._under_way]
         if new and len(set(self._under_way.values())) < COMMANDS_MAX:
-            task = asyncio.create_task(self._create(new, submit, delay_s), name="create-missing-topics")
+            task = start_task(self._create(new, submit, delay_s), name="create-missing-topics")
             self._under_way.update(dict.fromkeys(new, task))
         tasks = {self._under_way[name] for name in names if name in self._under_way}
         if tasks and wait and not delay_s and self._controllers_response:

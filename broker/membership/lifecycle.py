@@ -33,6 +33,7 @@ from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeat
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.problems_pb2 import ProblemReport
+from ...transport.background import start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 from .registration import Registration
@@ -187,7 +188,7 @@ class BrokerLifecycle:
         self._is_unclean_start = previous_broker_epoch is None and killed_broker_epoch is None
         self._enter(BrokerState.STARTING)
         cluster_id = await self._register(previous_broker_epoch, killed_broker_epoch)
-        self._task = asyncio.create_task(self._run(), name="broker-heartbeats")
+        self._task = start_task(self._run(), name="broker-heartbeats", on_fatal=self._on_fatal)
         return cluster_id
 
     def ready_to_unfence(self) -> None:
@@ -257,29 +258,25 @@ class BrokerLifecycle:
         self._enter(BrokerState.NOT_RUNNING)
 
     async def _run(self) -> None:
-        """Runs one session after another, as the outermost loop of the heartbeat task."""
-        try:
-            while True:
-                active = await self._client.active()
-                try:
-                    if await self._client.while_active(active, self._session(active)) in REGISTER_AGAIN:
-                        await self._register_again()
-                    else:
-                        self._client.report_failure(active, "the broker's session ended")
-                except ControllerReplacedError:
-                    continue
-                except grpc.aio.AioRpcError as error:
-                    self._client.report_failure(active, f"the broker's session broke: {error.code().name}")
-                    await asyncio.sleep(jittered(10) / 1000)
-        except Exception as error:  # outermost: a broker that sends no heartbeats must not keep running
-            logger.error("broker_lifecycle_failed broker=%d", self._id(), exc_info=error)
-            self._on_fatal(error)
+        """Runs one session after another. If this fails, the broker stops, because it would be fenced for good."""
+        while True:
+            active = await self._client.active()
+            try:
+                if await self._client.while_active(active, self._session(active)) in REGISTER_AGAIN:
+                    await self._register_again()
+                else:
+                    self._client.report_failure(active, "the broker's session ended")
+            except ControllerReplacedError:
+                continue
+            except grpc.aio.AioRpcError as error:
+                self._client.report_failure(active, f"the broker's session broke: {error.code().name}")
+                await asyncio.sleep(jittered(10) / 1000)
 
     async def _session(self, active: ActiveController) -> ErrorCode:
         """Sends heartbeats over one stream until it ends. Returns the error that ended it, or NONE if it was closed."""
         epoch = self.broker_epoch
         call: BrokerSessionCall = active.link.stub.BrokerSession()
-        sender = asyncio.create_task(self._send(call, epoch))
+        sender = start_task(self._send(call, epoch), name="heartbeat-writer", on_fatal=self._on_fatal)
         try:
             while True:
                 response = await self._next_response(active, call)
@@ -323,7 +320,7 @@ class BrokerLifecycle:
 
     async def _next_response(self, active: ActiveController, call: BrokerSessionCall) -> BrokerHeartbeatResponse | None:
         """Waits for the next answer, however long it takes. Returns None if the stream ended."""
-        read = asyncio.ensure_future(_read(call))
+        read = start_awaited(_read(call))
         try:
             while not (await asyncio.wait({read}, timeout=self._response_timeout_ms / 1000))[0]:
                 self._client.suspect(active)
@@ -350,7 +347,10 @@ class BrokerLifecycle:
                 clock=self._clock.stamp(),
             )
             self._fill_heartbeat(heartbeat, is_first)
-            await call.write(heartbeat)
+            try:
+                await call.write(heartbeat)
+            except (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError):
+                return  # the stream has ended, which its reader sees too
             reported = problems
             is_first = False
             self.last_heartbeat = SentHeartbeat(epoch, sent_ms, self._interval_ms)

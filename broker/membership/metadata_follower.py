@@ -29,6 +29,7 @@ from ...proto.controller_pb2 import FollowMetadataRequest
 from ...proto.errors import ErrorCode, InconsistentClusterIdError, KafkaError
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataBatch, MetadataPosition
+from ...transport.background import start_task
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import error_number
@@ -92,7 +93,7 @@ class MetadataFollower:
     async def start(self, act_from: int = 0) -> None:
         """Starts following. The broker applies no image until all records below offset `act_from` are replayed."""
         self._act_from = act_from
-        self._task = asyncio.create_task(self._run(), name="metadata-follower")
+        self._task = start_task(self._run(), name="metadata-follower", on_fatal=self._on_fatal)
 
     async def stop(self) -> None:
         """Stops following. The image stays as it is."""
@@ -115,9 +116,9 @@ class MetadataFollower:
                 group.create_task(self._follow())
                 group.create_task(self._apply())
         except ExceptionGroup as errors:
-            for error in errors.exceptions:
-                logger.error("metadata_follower_failed end_offset=%d", self.image.end_offset, exc_info=error)
-            self._on_fatal(errors.exceptions[0])
+            logger.error("metadata_follower_failed end_offset=%d errors=%r", self.image.end_offset, errors.exceptions)
+            failure = errors.exceptions[0]
+        raise failure  # not the group, because the type of the error decides the exit code
 
     async def _apply(self) -> None:
         while True:

@@ -25,6 +25,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition, topic_id_of
 from ...proto.metadata_pb2 import MetadataPosition
 from ...proto.recovery_pb2 import MetadataCopy
+from ...transport.background import keep_running, start_awaited
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
 
@@ -78,7 +79,7 @@ class MetadataStore:
                 self._failed(path, error)
         self._is_due.set()
         if self._task is None:
-            self._task = asyncio.create_task(self._keep_copying(), name="metadata-copy")
+            self._task = keep_running(self._keep_copying, name="metadata-copy")
 
     async def store_deletions(self, old: MetadataImage, new: MetadataImage) -> None:
         """Writes the copy at once if `new` deletes tiered records that the bucket never got (rule B5).
@@ -132,7 +133,7 @@ class MetadataStore:
         for record in image.to_records():
             copy.records.append(record)
             await time_slice.pause()
-        self._writing = asyncio.ensure_future(asyncio.to_thread(self._write_copy, _encode(copy)))
+        self._writing = start_awaited(asyncio.to_thread(self._write_copy, _encode(copy)))
         failures = await shielded(self._writing)
         for path, failure in failures.items():
             self._failed(path, failure)

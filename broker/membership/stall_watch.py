@@ -10,9 +10,11 @@ A process that is suspended, cut off or dead sends no reports either, and is fen
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import Any, Final
 
 from ...cluster.clock import Clock
@@ -54,20 +56,28 @@ class StallWatch:
         self._network = network
         self._grace_ms = grace_ms
         self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="stall-watch", daemon=True)
+        self._thread: threading.Thread | None = None
 
     def start(self) -> None:
         """Begins to watch."""
         if self._grace_ms:
+            loop = asyncio.get_running_loop()
+            self._thread = threading.Thread(target=self._run, args=(loop,), name="stall-watch", daemon=True)
             self._thread.start()
 
     def stop(self) -> None:
         """Ends the thread, without waiting for any controller."""
         self._stopped.set()
-        if self._thread.is_alive():
+        if self._thread is not None:
             self._thread.join()
 
-    def _run(self) -> None:
+    def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        try:
+            self._watch()
+        except Exception as error:  # noqa: BLE001 - the outermost frame of the thread
+            loop.call_soon_threadsafe(partial(report_failure, error, name="stall-watch"))
+
+    def _watch(self) -> None:
         if self._stopped.wait(_FIRST_LOOK_S):
             return
         # gRPC imports modules for its first blocking channel, and during a stall the disk may not deliver them.

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset, TopicPartition
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
 from ..replication.streams.high_watermarks import ask_leaders
@@ -37,7 +38,7 @@ class RemoteOffsets:
         """Begins to ask the leaders, unless that is under way."""
         if self._wanted and (self._refreshing is None or self._refreshing.done()):
             wanted, self._wanted = self._wanted, set()
-            self._refreshing = asyncio.create_task(self._ask(wanted), name="remote-offsets")
+            self._refreshing = start_task(self._ask(wanted), name="remote-offsets")
 
     async def close(self) -> None:
         await end_tasks(self._refreshing)

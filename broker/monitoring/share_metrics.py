@@ -11,6 +11,7 @@ from ...cluster.problems import Problems
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
 from ...proto.problems import retention_warnings
 from ...proto.problems_pb2 import ProblemKind
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupType
@@ -97,7 +98,7 @@ class QueueMetrics:
         }
         self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
         if self._refreshing is None or self._refreshing.done():
-            self._refreshing = asyncio.create_task(self._refresh(list(members)), name="queue-metrics")
+            self._refreshing = start_task(self._refresh(list(members)), name="queue-metrics")
         return members
 
     def families(self) -> Iterator[Family]:
@@ -167,7 +168,9 @@ class QueueMetrics:
                 }
                 seen.update(progress)
 
-        await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)))
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(_GROUPS_AT_ONCE):
+                tasks.create_task(ask_some())
         self._report(seen, asyncio.get_running_loop().time())
 
     def _report(self, seen: Mapping[tuple[str, str, int], Progress], now_s: float) -> None:

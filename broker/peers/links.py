@@ -16,6 +16,7 @@ from ...proto.errors import NetworkError, RequestTimedOutError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.forwarding_pb2_grpc import ForwardingStub
 from ...proto.identifiers import BrokerId
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.channels import peer_channel
 from ...transport.node_network import NodeNetwork
@@ -71,8 +72,8 @@ class _StreamLink:
         self._waiting: dict[int, asyncio.Future[ForwardedResponse | None]] = {}  # None: the stream has ended
         self._writer = FrameWriter()
         self.failure = ""  # why the stream has ended
-        self._writing = asyncio.create_task(self._writer.run(call))
-        self._reading = asyncio.create_task(self._read())
+        self._writing = start_task(self._writer.run(call), name="forward-writer", on_failure=self._writer_failed)
+        self._reading = start_task(self._read(), name="forward-reader")
 
     async def exchange(self, request: ForwardedRequest) -> ForwardedResponse:
         if self.failure:
@@ -111,6 +112,9 @@ class _StreamLink:
             reason = str(error)
         finally:
             self._end(reason)
+
+    def _writer_failed(self, _: Exception) -> None:
+        self._end("a request could not be sent")
 
     def _end(self, reason: str) -> None:
         self.failure = self.failure or f"the connection to another broker has failed: {reason}"
@@ -166,7 +170,7 @@ class Links:
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> None:
         """Runs work that nobody waits for. `close` ends it."""
-        task = asyncio.create_task(work)
+        task = start_task(work, name="forward-request")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

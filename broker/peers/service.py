@@ -8,9 +8,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, Protocol
 
+import grpc
+from google.protobuf.message import DecodeError
+
 from ...proto import forwarding_pb2_grpc
-from ...proto.errors import KafkaError, UnknownServerError, UnsupportedVersionError
+from ...proto.errors import KafkaError, NetworkError, UnknownServerError, UnsupportedVersionError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
+from ...transport.background import start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from ...transport.ended_calls import Context
 from .frames import FrameWriter, read_messages
@@ -74,9 +78,9 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
         held: Held = {}
         in_flight: dict[int, asyncio.Task[None]] = {}
         ends = (
-            asyncio.create_task(self._read(context, writer, held, in_flight)),
-            asyncio.create_task(writer.run(context)),
-            asyncio.create_task(self._closing.wait()),
+            start_task(self._read_until_broken(context, writer, held, in_flight), name="forward-reader"),
+            start_task(writer.run(context), name="forward-writer"),
+            start_awaited(self._closing.wait()),
         )
         try:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
@@ -86,6 +90,14 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
             finally:
                 for holding in held.values():
                     holding.close()
+
+    async def _read_until_broken(
+        self, context: Context, writer: FrameWriter, held: Held, in_flight: dict[int, asyncio.Task[None]]
+    ) -> None:
+        try:
+            await self._read(context, writer, held, in_flight)
+        except (NetworkError, DecodeError, grpc.RpcError, grpc.aio.BaseError) as error:
+            logger.info("forwarding_stream_broken error=%r", error)
 
     async def _read(
         self, context: Context, writer: FrameWriter, held: Held, in_flight: dict[int, asyncio.Task[None]]
@@ -100,7 +112,7 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
                 continue
             unnumbered -= 1
             key = request.number or unnumbered
-            task = in_flight[key] = asyncio.create_task(self._reply(request, writer, held))
+            task = in_flight[key] = start_task(self._reply(request, writer, held), name="forward-request")
             task.add_done_callback(partial(in_flight.pop, key))
             if request.WhichOneof("content") in self._limited:
                 task.add_done_callback(lambda _: slots.release())

@@ -103,7 +103,11 @@ class Conflicts:
             while self._to_copy:
                 guard = next(iter(self._to_copy))
                 del self._to_copy[guard]
-                await self._copy(guard)
+                try:
+                    await self._copy(guard)
+                except Exception:
+                    self._to_copy[guard] = None  # its replica still waits; the others come first
+                    raise
             if self._notices_are_stale:
                 self._notices_are_stale = False
                 await self._renew_notices()

@@ -18,6 +18,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import Buffer, parse_header
+from ...transport.background import start_awaited
 from ..bucket.downloading import BROKER, Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.consumer_read import read_for_consumer
@@ -145,7 +146,7 @@ class Reader:
         asked = [
             request for request, outcome in zip(fetch.partitions, outcomes, strict=True) if outcome.to_be_confirmed
         ]
-        return asyncio.ensure_future(self._confirm(fetch, asked)) if asked else None
+        return start_awaited(self._confirm(fetch, asked)) if asked else None
 
     async def _confirm(self, fetch: Fetch, requests: Sequence[PartitionFetch]) -> None:
         leaders = []

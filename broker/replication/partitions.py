@@ -20,12 +20,14 @@ from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
+from ...transport.background import keep_running, start_task
 from ...transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
 from ..log.errors import DescriptorsExhaustedError, DiskFullError
 from ..log.folder.set_aside import SetAsideReason
 from ..log.log_config import LogConfig
+from ..log.log_tasks import start_log_task
 from .absent_replicas import AbsentReplicas
 from .conflicts import LOOK_AGAIN_MS, Conflicts
 from .leader_replica import LeaderReplica, PartitionKey
@@ -154,9 +156,8 @@ class Partitions:
             transport=transport,
             submit=submit,
             random=random,
-            on_ended=self._ended,
         )
-        self.log_reads: Final = LogReads(self._ended)
+        self.log_reads: Final = LogReads()
         self._move_checks = MoveChecks(
             broker_id=broker_id,
             broker_epoch=broker_epoch,
@@ -164,7 +165,6 @@ class Partitions:
             reads=self.log_reads,
             submit=submit,
             random=random,
-            on_ended=self._ended,
         )
         self._fetchers = Fetchers(
             broker_id=broker_id,
@@ -217,22 +217,16 @@ class Partitions:
         """Starts the background work, including the log manager's."""
         self._log_dirs.start(self.high_watermark_of, on_log_failure=self._log_failed, on_fatal=self._on_fatal)
         self._report_log_dirs()
-        for name, work in (
-            ("isr-sender", self._isr_sender.run),
-            ("replica-failure-sender", self._failure_sender.run),
-            ("replica-conflict-sender", self.conflicts.sender.run),
-            ("replica-set-aside", self.conflicts.run),
-            ("move-check-sender", self._move_checks.sender.run),
-            ("replica-tick", self._tick),
-        ):
-            task = asyncio.create_task(work(), name=name)
-            task.add_done_callback(self._ended)
-            self._tasks.append(task)
-
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, Exception):
-            self._on_fatal(error)
+        on_fatal = self._on_fatal
+        self._tasks += (
+            # This one cannot begin again: it alone knows the request id of a change whose outcome is open.
+            start_task(self._isr_sender.run(), name="isr-sender", on_fatal=on_fatal),
+            keep_running(self._failure_sender.run, name="replica-failure-sender", on_fatal=on_fatal),
+            keep_running(self.conflicts.sender.run, name="replica-conflict-sender", on_fatal=on_fatal),
+            keep_running(self.conflicts.run, name="replica-set-aside", on_fatal=on_fatal),
+            keep_running(self._move_checks.sender.run, name="move-check-sender", on_fatal=on_fatal),
+            keep_running(self._tick, name="replica-tick", on_fatal=on_fatal),
+        )
 
     async def shutdown(self) -> None:
         """Stops leading and following, and answers every waiting request."""
@@ -293,9 +287,7 @@ class Partitions:
         self._fetchers.unfollow(partition)
         if partition not in self._flushes:
             flush = self._flush(partition, self._fetchers_renewed)
-            task = asyncio.create_task(flush, name=f"flush-first-{partition}")
-            task.add_done_callback(self._ended)
-            self._flushes[partition] = task
+            self._flushes[partition] = start_log_task(partition.log, flush, name="flush-first")
 
     async def _flush(self, partition: Partition, renewed: int) -> None:
         """Flushes a follower's log, and then lets it fetch again.

@@ -26,6 +26,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.background import start_awaited
 from .batches.prepared_batch import IN_LINE_BYTES_MAX, PreparedBatch, UnpreparedBatch
 from .client_workarounds import ClientWorkarounds
 from .deadline_timer import DeadlineTimer
@@ -406,7 +407,7 @@ class Appender:
         """Returns the outcomes, as soon as every batch that flush.messages applies to is on the disk."""
         if isinstance(outcomes, list) and not any(map(self._unflushed, names, outcomes)):
             return outcomes
-        return asyncio.ensure_future(self._flushed(names, outcomes))
+        return start_awaited(self._flushed(names, outcomes))
 
     def _unflushed(self, name: tuple[str, int], outcome: ProduceOutcome) -> PartitionLog | None:
         """Returns the log, if flush.messages requires this batch to be on the disk and it is not there yet."""

@@ -20,6 +20,7 @@ from ...cluster.clock import Clock
 from ...cluster.memory_scale import MEMORY_SCALE
 from ...proto.errors import ErrorCode, InvalidTxnStateError, KafkaError, NotLeaderOrFollowerError
 from ...proto.identifiers import Offset, TopicId, TopicPartition
+from ...transport.background import start_task
 from .batches.batch_preparation import BatchPreparation
 from .batches.prepared_batch import PreparedBatch, UnpreparedBatch
 from .partition_request import PartitionProduce, ProduceOutcome, refusal
@@ -270,7 +271,7 @@ class SlowAppends:
             return
         queue = self._queues[name] = deque([append])
         self.any = True
-        task = asyncio.get_running_loop().create_task(self._work_off(name, queue), name=f"append-{name[0]}-{name[1]}")
+        task = start_task(self._work_off(name, queue), name="append", subject=f"{name[0]}-{name[1]}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

@@ -20,6 +20,7 @@ from ...proto.errors import (
     RequestTimedOutError,
     ThrottlingQuotaExceededError,
 )
+from ...transport.background import start_awaited
 from ...transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError
@@ -66,6 +67,7 @@ class ProduceStream:
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
         self._read_all = False
         self.error: RequestError | None = None
+        self.failure: Exception | None = None  # an unexpected error, which has ended the reading
         self.login_has_ended = False
 
     async def read(self, requests: AsyncIterator[broker_pb2.ProduceRequest]) -> None:
@@ -99,12 +101,14 @@ class ProduceStream:
             self.error = (error.error_code, str(error))
         except LoginError:
             self.login_has_ended = True
+        except Exception as error:  # noqa: BLE001 - the call raises it after the responses that are due
+            self.failure = error
         finally:
             self._read_all = True
             self._end_if_idle()
 
     def _begin(self, request: broker_pb2.ProduceRequest) -> None:
-        future = asyncio.ensure_future(self._start(request))
+        future = start_awaited(self._start(request))
         names = _names_of(request)
         if (size_bytes := names.ByteSize()) > _SMALL_NAMES_BYTES:
             size_bytes += _BYTES_PER_PARTITION * len(names.partitions)

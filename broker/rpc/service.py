@@ -26,6 +26,7 @@ from ...proto.identifiers import (
     TopicPartition,
     optional_topic_id,
 )
+from ...transport.background import start_awaited
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..access.client_warnings import ClientWarnings
 from ..access.denials import DENIALS_MAX
@@ -226,10 +227,12 @@ class BrokerService(
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
             count_unsent=connection.count_unsent,
         )
-        reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="produce-stream-reader")
+        reader = start_awaited(connection.run_timed(stream.read, requests), name="produce-stream-reader")
         with self._serving(stream, reader, context), self._parts.callers.streaming(context):
             async for response in stream.responses():
                 yield response
+        if stream.failure is not None:
+            raise stream.failure
         if stream.error:
             await abort(context, *stream.error)
         if stream.login_has_ended:
@@ -380,7 +383,7 @@ class BrokerService(
         connection = self.memory.of(context.peer())
         unless_revoked = self._revocation_check(context)
         stream = ServedFetchStream(client.partitions.new_positions(), connection, self.memory.fetch_partitions)
-        reader = asyncio.create_task(connection.run_timed(stream.receive, requests), name="fetch-stream-reader")
+        reader = start_awaited(connection.run_timed(stream.receive, requests), name="fetch-stream-reader")
         with self._serving(stream, reader, context):
             while (request := await stream.next_request()) is not None:
                 self._parts.callers.saw(context, client.called, client.client.principal, self._parts.listener)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from ...transport.background import start_awaited
 from ..security.client_quotas import LOOK_MS
 from ..security.sasl.exchange import LoginError
 
@@ -18,7 +19,7 @@ async def while_logged_in(turn: Awaitable[None], check_login: Callable[[], objec
 
     :raises LoginError: from `check_login`. The client loses its place, and sends the request again.
     """
-    waiting = asyncio.ensure_future(turn)
+    waiting = start_awaited(turn)
     now_s = asyncio.get_running_loop().time
     valid_s = now_s()
     try:

@@ -16,6 +16,7 @@ from ...proto.command_pb2 import TopicPartitionReference
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import NONE_ID, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.background import start_awaited
 from ..access.partitions import ClientPartitions
 from ..access.transactions import ClientTransactions
 from ..groups.modern.topic_regex import InvalidTopicRegexError, TopicRegex
@@ -100,8 +101,8 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
         session = ProducerSession(first.transactional_id, producer, last_heartbeat_ms=0)
         transactions = self._parts.seen_by(context).transactions
         transactions.record_heartbeat(session)
-        attending = asyncio.create_task(transactions.attend(session), name="producer-session")
-        listening = asyncio.create_task(_listen(transactions, session, heartbeats), name="producer-session-reader")
+        attending = start_awaited(transactions.attend(session), name="producer-session")
+        listening = start_awaited(_listen(transactions, session, heartbeats), name="producer-session-reader")
         try:
             await asyncio.wait({attending, listening}, return_when=asyncio.FIRST_COMPLETED)
             if not attending.done():

@@ -17,6 +17,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 from ...proto.command_pb2 import AlterScramCredentialsCommand, Command, CommandResponse
 from ...proto.scram_salt import new_salt
+from ...transport.background import start_task
 
 logger = logging.getLogger(__name__)
 
@@ -43,7 +44,7 @@ class ClusterSecret:
         """
         if not self._image().secret:
             if self._creating is None:
-                self._creating = asyncio.create_task(self._create(), name="create-cluster-secret")
+                self._creating = start_task(self._create(), name="create-cluster-secret")
             await asyncio.wait({self._creating})
         return bool(self._image().secret)
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.eager_start import start_eagerly
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
+from ...transport.background import keep_running, start_task
 from ...transport.cancellation import end_tasks
 from ..coordination.metadata_refresh import MetadataRefresh
 from .authors import Authors
@@ -103,26 +104,27 @@ class ShareContext:
         await end_tasks(*self._tasks)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Runs `work` in a task, until it ends or `cancel_tasks` is called."""
-        task = asyncio.create_task(work, name="share-partitions")
+        """Runs `work` in a task, until it ends or `cancel_tasks` is called.
+
+        An error stops the broker, because the state of jobs in its memory may no longer match the stored one.
+        """
+        return self._keep(start_task(work, name="share-partitions", on_fatal=self._on_fatal))
+
+    def write_dead_letters(self, write_all: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
+        """Runs `write_all` in a task like `spawn`, but calls it again after an error."""
+        return self._keep(keep_running(write_all, name="dead-letters", on_fatal=self._on_fatal))
+
+    def _keep(self, task: asyncio.Task[None]) -> asyncio.Task[None]:
         self._tasks[task] = None
-        task.add_done_callback(self._task_ended)
+        task.add_done_callback(self._tasks.pop)
         return task
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         try:
             rest = start_eagerly(work)
-        except Exception as error:  # noqa: BLE001  # outermost, as if it had been a task
-            self._fail(error)
+        except Exception as error:  # outermost, as if it had been a task
+            logger.critical("share_task_failed", exc_info=error)
+            self._on_fatal(error)
         else:
             if rest is not None:
                 self.spawn(rest)
-
-    def _task_ended(self, task: asyncio.Task[None]) -> None:
-        del self._tasks[task]
-        if not task.cancelled() and isinstance(error := task.exception(), Exception):
-            self._fail(error)
-
-    def _fail(self, error: Exception) -> None:
-        logger.error("share_task_failed", exc_info=error)
-        self._on_fatal(error)

@@ -280,7 +280,7 @@ class LedPartition:
                 on_problem=self._on_problem,
                 timeout_factor=self._context.timeout_factor,
             )
-            self._dead_letters = writer, self._context.spawn(writer.write_all())
+            self._dead_letters = writer, self._context.write_dead_letters(writer.write_all)
 
     # --- after each event ------------------------------------------------------------------------------------
 

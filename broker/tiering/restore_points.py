@@ -36,6 +36,7 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse, TiedPartitions
+from ...transport.background import start_awaited
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
@@ -551,9 +552,7 @@ class RestorePoints:
         It stops waiting and raises an error as soon as one of the brokers is fenced. That broker may be paused for a
         long time, and others lead its partitions by then.
         """
-        tasks = [
-            asyncio.create_task(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()
-        ]
+        tasks = [start_awaited(self._ask(broker_id, request, timeout_ms)) for broker_id, request in requests.items()]
         try:
             while tasks:
                 _, pending = await asyncio.wait(tasks, timeout=1)

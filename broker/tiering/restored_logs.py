@@ -18,6 +18,7 @@ from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from ...proto.records.batch import batches, filler
 from ...proto.records.transaction_marker import TransactionMarker, closing_marker, encode_marker
 from ...proto.rounds_pb2 import RestorePlan, RoundPartition, RoundTail, Tail
+from ...transport.background import start_awaited
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
 from ..bucket.objects import Block
@@ -188,7 +189,7 @@ async def _in_order(calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> As
     running: deque[asyncio.Task[T]] = deque()
     try:
         for call in calls:
-            running.append(asyncio.create_task(call()))
+            running.append(start_awaited(call()))
             if len(running) >= _DOWNLOADS:
                 yield await running.popleft()
         while running:

@@ -23,6 +23,7 @@ from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import NONE_ID, BrokerEpoch, Offset
+from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
 from ..bucket.bucket import Bucket
@@ -169,15 +170,9 @@ class Tiering:
 
     def _start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs `work` in the background, unless a task with this key is still running."""
-
-        def ended(task: asyncio.Task[None]) -> None:
-            del self._tasks[key]
-            if not task.cancelled() and isinstance(error := task.exception(), Exception):
-                self._on_fatal(error)
-
         if key not in self._tasks:
-            self._tasks[key] = asyncio.create_task(work(), name="tiering")
-            self._tasks[key].add_done_callback(ended)
+            self._tasks[key] = keep_running(work, name="tiering", on_fatal=self._on_fatal)
+            self._tasks[key].add_done_callback(lambda _: self._tasks.pop(key))
 
     async def _keep_ticking(self) -> None:
         while True:

@@ -145,7 +145,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
 
     async def start(self) -> None:
         """Starts the task that fetches new producer ids in advance."""
-        self._run_in_background(self._supply.run(), "producer-id-supply")
+        self._run_in_background(self._supply.run, name="producer-id-supply")
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
         partition = self._image.topics[TRANSACTIONS_TOPIC].partitions[log.partition]

@@ -33,6 +33,7 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.background import report_failure, start_task
 from ...transport.backoff import Backoff
 from ...transport.timeouts import GrowingTimeouts
 from ..replication.transactions.verification import AddedPartition
@@ -217,7 +218,9 @@ class LeaderMarkerSender:
         for (leader, _), queue in queues.items():
             attempts = [attempt for attempt in queue if _is_latest(attempt)]
             for start in range(0, len(attempts), PARTITIONS_PER_REQUEST):
-                request = asyncio.create_task(self._request(leader, attempts[start : start + PARTITIONS_PER_REQUEST]))
+                request = start_task(
+                    self._request(leader, attempts[start : start + PARTITIONS_PER_REQUEST]), name="send-markers"
+                )
                 self._requests.add(request)
                 request.add_done_callback(self._requests.discard)
 
@@ -245,8 +248,8 @@ class LeaderMarkerSender:
         except NetworkError as error:
             logger.info("markers_unanswered leader=%d partitions=%d error=%s", leader, len(attempts), error)
             errors = [ErrorCode.NETWORK_EXCEPTION] * len(attempts)
-        except Exception:  # outermost: a forgotten marker would block consumers forever
-            logger.exception("markers_failed leader=%d partitions=%d", leader, len(attempts))
+        except Exception as error:  # noqa: BLE001 - a forgotten marker would block consumers forever
+            report_failure(error, name="send-markers", subject=leader)
             errors = [ErrorCode.UNKNOWN_SERVER_ERROR] * len(attempts)
         sent = [attempt for its_attempts in by_delivery.values() for attempt in its_attempts]
         again = [attempt for attempt, error in zip(sent, errors, strict=True) if self._is_open_after(attempt, error)]

@@ -21,6 +21,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.background import start_awaited
 from ...transport.timeouts import GrowingTimeouts
 from ..replication.produce import Appender
 from ..replication.transactions.verification import AddedPartition
@@ -80,7 +81,7 @@ class MarkerWriter:
             for partition, leader_epoch in transaction.targets():
                 refusal = self._refusal(transaction.marker, partition, epoch_max)
                 written = _refused(refusal) if refusal else self._write(transaction, partition, leader_epoch)
-                writes.append(asyncio.ensure_future(written))
+                writes.append(start_awaited(written))
                 await time_slice.pause()
         return await asyncio.gather(*writes)
 
@@ -113,7 +114,7 @@ class MarkerWriter:
             return self._end_group_transaction(partition.partition, marker, version, leader_epoch)
         name = TopicPartition(partition.topic, partition.partition)
         attempt = self._timeouts.attempt(name, REPLICATION_TIMEOUT_MS)
-        written = asyncio.ensure_future(
+        written = start_awaited(
             self._appender.append_marker(name, partition.topic_id, marker, version, attempt.timeout_ms, leader_epoch)
         )
         written.add_done_callback(lambda _: attempt.end(has_response=not written.cancelled()))

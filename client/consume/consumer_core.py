@@ -19,6 +19,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
@@ -324,7 +325,7 @@ class ConsumerCore:
             self._starting.cancel()
         needs_end = subscription.is_manual and self.config.auto_offset_reset == "latest"
         if not self.closed and (subscription.is_automatic or needs_end):
-            self._starting = self.loop.create_task(self._find_start(subscription))
+            self._starting = start_task(self._find_start(subscription), name="find-start")
 
     async def _find_start(self, subscription: Subscription) -> None:
         """Finds out which partitions a new subscription has, and what "latest" is for them."""
@@ -351,7 +352,7 @@ class ConsumerCore:
 
     def _look(self) -> None:
         if not self.closed and (self._looking is None or self._looking.done()):
-            self._looking = self.loop.create_task(self._keep_looking())
+            self._looking = start_task(self._keep_looking(), name="find-topics")
 
     async def _keep_looking(self) -> None:
         """Requests metadata until all subscribed topics exist. A topic can be created after its consumer."""

@@ -28,6 +28,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, NodeNotReadyError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, TopicPartition
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 from ..network.transport import translate
@@ -183,7 +184,7 @@ class FetchStream:
         renewal = None
         if self._renew_at_s < math.inf:
             renewal = self._loop.call_at(self._renew_at_s, self._end_requests)
-        writer = asyncio.create_task(self._write(call))
+        writer = start_task(self._write(call), name="fetch-writer")
         try:
             while (response := await call.read()) is not grpc.aio.EOF:
                 self._waits_since_ms = clock.monotonic_ms()

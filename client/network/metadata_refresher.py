@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from ...proto.errors import KafkaError
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from .backoff import client_backoff
 from .cluster_client import ClusterClient
@@ -45,7 +46,7 @@ class MetadataRefresher:
             self._backoff.reset()
             self._urgent.set()
         if not self._closed and (self._task is None or self._task.done()):
-            self._task = asyncio.get_running_loop().create_task(self._refresh())
+            self._task = start_task(self._refresh(), name="refresh-metadata")
 
     def want_if_old(self, age_ms_max: int, *, stalled: bool) -> None:
         """Requests new metadata soon if it is older than `age_ms_max`, or a shorter time if a request is stalled."""

@@ -9,6 +9,7 @@ from typing import Final
 from ...proto.broker_pb2 import InitProducerIdRequest
 from ...proto.errors import ErrorCode, KafkaError, error_for
 from ...proto.identifiers import NONE_ID
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 
@@ -38,7 +39,7 @@ class ProducerIdSource:
     def request(self) -> None:
         """Requests a new id, unless a request is already running. `on_ready` is called after each attempt."""
         if self._task is None or self._task.done():
-            self._task = asyncio.get_running_loop().create_task(self._ask())
+            self._task = start_task(self._ask(), name="producer-id")
 
     async def close(self) -> None:
         """Cancels a running request."""

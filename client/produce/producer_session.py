@@ -15,6 +15,7 @@ from typing import Final
 
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
 from ...proto.errors import ErrorCode, KafkaError
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.coordinator import CoordinatorClient
@@ -42,7 +43,7 @@ class ProducerSession:
         """Starts the session, once the producer has a producer id. Ends an earlier call."""
         if self._running is not None:
             self._running.cancel()
-        self._running = asyncio.get_running_loop().create_task(self._run(), name="producer-session")
+        self._running = start_task(self._run(), name="producer-session")
 
     async def close(self) -> None:
         """Ends the session. If a transaction is open, the coordinator aborts it soon."""

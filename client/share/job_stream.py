@@ -13,6 +13,7 @@ import grpc.aio
 from ...proto import records_pb2 as pb
 from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
@@ -77,7 +78,7 @@ class JobStream:
 
     async def run(self, on_response: Callable[[pb.TakeJobsResponse], None]) -> KafkaError:
         """Sends and receives until the stream ends, and returns the reason."""
-        writer = asyncio.create_task(self._write())
+        writer = start_task(self._write(), name="job-writer")
         try:
             while True:
                 on_response(await self._read())

@@ -25,6 +25,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
@@ -89,7 +90,8 @@ class Membership:
                 return
             earlier, self._keeper = self._keeper, None
             await end_tasks(earlier)
-            self._keeper = asyncio.create_task(self._keep(subscription, stream, self._on_joined(stream)))
+            keep = self._keep(subscription, stream, self._on_joined(stream))
+            self._keeper = start_task(keep, name="keep-membership")
             for name in topics:
                 if self._cluster.cache.topic(name) is None:  # a misspelt name would look like an empty queue
                     logger.warning("subscribed_topic_missing topic=%s: the consumer waits until it is created", name)

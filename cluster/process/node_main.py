@@ -18,19 +18,21 @@ import os
 import platform
 import signal
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
 from ... import __version__
 from ...proto.build_info import BUILD, VERSION_LINE
 from ...proto.errors import KafkaConfigurationError
+from ...transport.background import keep_running, start_task, watch_failures
 from ...transport.local_sockets import cut_self_off
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
 from ..settings.config_errors import PROTECTS_NOTHING
 from .allocator import return_freed_memory
 from .census import log_census
+from .failed_tasks import FailedTasks
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
@@ -67,6 +69,9 @@ class Node(Monitored, Protocol):
 
     async def stop(self) -> None:
         """Stops in order, also after a start that failed half-way."""
+
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Reports the background tasks of this process that have failed lately, in place of those reported before."""
 
     @property
     def failure(self) -> Exception | None:
@@ -165,6 +170,20 @@ async def serve(
     """Runs the node on this loop until it is told to stop, or fails; returns the exit code. A failure that needs a
     traceback is logged as `failure_event`. `on_ready` is called once /readyz says so, too.
     """
+    failed_tasks = FailedTasks(node.show_failed_tasks)
+    with watch_failures(asyncio.get_running_loop(), failed_tasks.note):
+        return await _serve(role, config, node, exit_code_of, failure_event, on_ready, failed_tasks)
+
+
+async def _serve(
+    role: str,
+    config: NodeConfig,
+    node: Node,
+    exit_code_of: ExitCodeOf,
+    failure_event: str,
+    on_ready: Callable[[], None] | None,
+    failed_tasks: FailedTasks,
+) -> int:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, node.request_stop)
@@ -174,8 +193,8 @@ async def serve(
     if not os.isatty(0):  # on a terminal, this signal means that the terminal was closed
         loop.add_signal_handler(signal.SIGHUP, loop.run_in_executor, None, look_at_all)
     tasks = [
-        loop.create_task(watch_all(), name="watch-certificates"),
-        loop.create_task(return_freed_memory(), name="return-freed-memory"),
+        keep_running(watch_all, name="watch-certificates"),
+        keep_running(return_freed_memory, name="return-freed-memory"),
     ]
     code = STOPPED
     node_id = config.node_id
@@ -184,10 +203,11 @@ async def serve(
         await monitor.start()
         addresses = await node.start_or_stop()
         if addresses is not None:
+            node.show_failed_tasks(failed_tasks.names)  # early in its start, a node has no list of problems yet
             http = f" http={monitor.address}" if monitor.address else ""
             report_to_starter(f"READY node={role}-{node_id} pid={os.getpid()} {addresses}{http} {_VERSION_FIELDS}")
             if on_ready is not None:
-                tasks.append(loop.create_task(_call_when_ready(node, on_ready), name="call-when-ready"))
+                tasks.append(start_task(_call_when_ready(node, on_ready), name="call-when-ready"))
             await node.wait_for_stop()
     except Exception as error:  # the outermost frame of the process
         known = exit_code_of(error)

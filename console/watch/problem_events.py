@@ -94,6 +94,13 @@ _STORIES: Final = {
         "waiting",
         "{who} uses all its settings again",
     ),
+    "task_failed": _Story(
+        "bad",
+        "background work of {who} has failed",
+        "The error was not expected, so it is probably a bug. The node keeps serving, and tries most work again.",
+        "waiting",
+        "the background work of {who} has stopped failing",
+    ),
     "conflict": _Story(
         "bad",
         "{who} has stopped following",

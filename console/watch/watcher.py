@@ -100,6 +100,9 @@ class Watcher:
                     seen = await self._look()
             except (KafkaError, OSError, TimeoutError) as error:
                 self.problem = f"The cluster does not answer: {error or 'it took too long'}"
+            except Exception:
+                self.problem = "The console has met an unexpected error, so this view may be old. See its log."
+                raise
             else:
                 self.problem = " ".join(seen.outages)
                 self._take(seen)

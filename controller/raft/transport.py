@@ -12,6 +12,7 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Literal, Protocol
 
 import grpc
@@ -21,6 +22,7 @@ from ...proto.clock_pb2 import ClockStamp
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
+from ...transport.background import keep_running
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, raft_channel
@@ -98,7 +100,8 @@ class GrpcRaftTransport(RaftServicer):
         for node_id, (host, port) in addresses.items():
             if node_id not in self._peers:
                 peer = self._peers[node_id] = Peer(node_id, host, port, self._network, self.sent)
-                self._tasks[node_id] = asyncio.create_task(peer.run(self._on_connection), name=f"raft-to-{node_id}")
+                connect = partial(peer.run, self._on_connection)
+                self._tasks[node_id] = keep_running(connect, name="raft-to", subject=node_id)
 
     async def stop(self) -> None:
         """Ends the streams; queued messages are lost. Idempotent."""

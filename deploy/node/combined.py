@@ -117,6 +117,10 @@ class CombinedNode:
             yield from self._controller.metrics()
         yield from self._broker.metrics()
 
+    def show_failed_tasks(self, names: Sequence[str]) -> None:
+        """Lets the broker report the failed tasks of the whole process, so that the status shows them once."""
+        self._broker.show_failed_tasks(names)
+
     def not_ready(self) -> str | None:
         """Returns the reason why one of the roles is not ready, or None."""
         controller = "the controller is starting" if self._controller is None else self._controller.not_ready()

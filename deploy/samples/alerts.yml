@@ -80,7 +80,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has reported a problem for five minutes ({{ $labels.kind }})"
-          description: "Damage is not repaired yet, a clock is wrong, or a leader cannot be reached. klamm status says what to do."
+          description: "Damage is not repaired yet, a clock is wrong, a leader cannot be reached, or a background task has failed. klamm status says what to do."
 
       - alert: KafkaCompactionBehind
         expr: klamm_broker_problems{kind="compaction_behind"} > 0

@@ -22,6 +22,7 @@ from typing import Any, Final, Generic, NamedTuple
 
 from ...proto.errors import KafkaError
 from ...proto.kafka_types import ConnectionCutError
+from ...transport.background import start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from ..api_errors import error_in_version
 from ..fault_rule import FaultRule
@@ -129,7 +130,7 @@ class Agent:
                 self._own_commands[name](**arguments)
                 self.send("done", number, None, None)
             case ["call", number, name, arguments]:
-                task = asyncio.create_task(self._run_command(number, name, arguments), name=f"control-{name}")
+                task = start_task(self._run_command(number, name, arguments), name="control", subject=name)
                 self._running.add(task)
                 task.add_done_callback(self._running.discard)
 
@@ -242,7 +243,7 @@ class Exchange(Generic[Response]):
         self.request = request if request.id else replace(request, id=self._agent.new_request_id())
         self.response: asyncio.Future[Response] = loop.create_future()
         self.response.add_done_callback(self._cancel_work_if_client_left)
-        self.task = loop.create_task(self._run())
+        self.task = start_task(self._run(), name="exchange")
         self._agent.exchanges[self.request.id] = self
 
     def report(self) -> None:
@@ -347,7 +348,7 @@ class Exchange(Generic[Response]):
         work: Awaitable[Response] = (
             self._call.start() if refusal is None else self._call.refuse(self._error_rule(refusal))
         )
-        self._work = asyncio.ensure_future(work)
+        self._work = start_awaited(work)
         _settle(self._progress.begun, True)
         if not self._work.done():
             if not self.request.is_routine:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from ...transport.background import keep_running
 from ...transport.cancellation import end_tasks
 from ...transport.local_sockets import SEND_BUFFER_BYTES
 from ..messages import encode
@@ -44,7 +45,7 @@ class Channel:
 
     async def start(self) -> None:
         """Returns when the server has sent its first message, or is found to be absent."""
-        self._task = asyncio.create_task(self._run(), name="control-channel")
+        self._task = keep_running(self._run, name="control-channel")
         try:
             await asyncio.wait_for(self._has_tried.wait(), FIRST_MESSAGE_SECONDS_MAX)
         except TimeoutError:

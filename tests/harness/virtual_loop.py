@@ -13,6 +13,8 @@ from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, TypeVar
 
+from klamm.transport.background import watch_failures
+
 T = TypeVar("T")
 
 _RESOLUTION_S: Final = time.get_clock_info("monotonic").resolution
@@ -189,11 +191,19 @@ class VirtualClock:
 
 
 def run_virtual(make: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
-    """Runs a coroutine to its end on a new virtual loop."""
+    """Runs a coroutine to its end on a new virtual loop.
+
+    :raises AssertionError: a background task has failed
+    """
+    failures: list[tuple[str, Exception]] = []
     loop = VirtualLoop()
     asyncio.set_event_loop(loop)
     try:
-        return loop.run_until_complete(make(loop))
+        with watch_failures(loop, lambda name, error: failures.append((name, error))):
+            result = loop.run_until_complete(make(loop))
+        for name, error in failures:
+            raise AssertionError(f"the task {name} has failed with {error!r}") from error
+        return result
     finally:
         try:
             pending = asyncio.all_tasks(loop)

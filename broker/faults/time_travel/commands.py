@@ -24,6 +24,7 @@ from ....cluster.clock import Clock
 from ....cluster.image import MetadataImage
 from ....faults.agent.agent import Agent
 from ....faults.messages import ADVANCES_FILE
+from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...config import BrokerConfig
 from ...coordination.shard import ShardState
@@ -86,7 +87,7 @@ class TimeCommands:
         )
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name="moved-time")
+        self._task = keep_running(self._run, name="moved-time")
 
     async def stop(self) -> None:
         """Stops applying moved time. Call it before the logs are closed."""
@@ -96,12 +97,9 @@ class TimeCommands:
 
     async def _run(self) -> None:
         while True:
-            try:
-                self._files.refresh()
-                if self._files.advances:
-                    await self._apply({})
-            except Exception:  # the outermost loop of the task
-                logger.exception("moved_time_failed")
+            self._files.refresh()
+            if self._files.advances:
+                await self._apply({})
             await asyncio.sleep(PERIOD_SECONDS)
 
     async def _look(self, arguments: dict[str, Any]) -> dict[str, Any]:

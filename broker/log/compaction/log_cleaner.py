@@ -27,6 +27,7 @@ from ....cluster.memory_scale import MEMORY_SCALE
 from ....cluster.process.file_system import FileSystem
 from ....proto.errors import KafkaError, KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
+from ....transport.background import keep_running, report_failure
 from ....transport.shielding import to_the_end
 from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError
@@ -95,7 +96,7 @@ class LogCleaner:
     def start(self) -> None:
         """Starts the work on the running loop."""
         if self._config.enable:
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="log-cleaner")
+            self._task = keep_running(self._run, name="log-cleaner")
 
     def reconfigure(self, config: LogCleanerConfig) -> None:
         """Applies new settings.
@@ -142,8 +143,8 @@ class LogCleaner:
                 ranking = await self._ranking()
                 while ranking:
                     cleaned |= await self._clean_first(ranking)
-            except Exception as error:  # the outermost loop of the task: log the error and go on
-                logger.exception("log_cleaner_failed error=%r", error)
+            except Exception as error:  # noqa: BLE001 - the other logs are still cleaned
+                report_failure(error, name="log-cleaner")
                 self._blame(error)
 
     def _blame(self, error: Exception) -> None:

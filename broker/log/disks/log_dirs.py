@@ -15,12 +15,14 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
+from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from ....proto.controller_pb2 import BrokerDisk
 from ....proto.errors import ErrorCode, KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, TopicId, TopicIdPartition, TopicPartition
+from ....transport.background import keep_running, start_task
 from ....transport.cancellation import end_tasks
 from ..compaction.cleaner_config import LogCleanerConfig
 from ..disk_gauge import DiskGauge
@@ -286,18 +288,12 @@ class LogDirs:
             if on_log_failure is not None:
                 on_log_failure(key, error)
 
-        def ended(task: asyncio.Task[None]) -> None:
-            error = None if task.cancelled() else task.exception()
-            if isinstance(error, Exception) and on_fatal is not None:
-                on_fatal(error)
-
         for manager in self.working:
             manager.start(high_watermark_of, on_log_failure=log_failed, on_fatal=on_fatal)
         if self.has_several:
-            self._tasks = [asyncio.create_task(self._watch(manager), name="disk-probe") for manager in self.working]
-            self._tasks.append(asyncio.create_task(self.mover.run(), name="log-mover"))
-            for task in self._tasks:
-                task.add_done_callback(ended)
+            self._tasks = [keep_running(partial(self._watch, manager), name="disk-probe") for manager in self.working]
+            # If a move ends half-way, only the recovery at the next start can tell which copy of the log is valid.
+            self._tasks.append(start_task(self.mover.run(), name="log-mover", on_fatal=on_fatal))
 
     async def _watch(self, manager: LogManager) -> None:
         while manager.failure is None:

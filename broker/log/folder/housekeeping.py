@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from ....cluster.clock import Clock
@@ -18,11 +19,13 @@ from ....cluster.invariant import InvariantError
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
+from ....transport.background import keep_running, report_failure
 from .. import log_retention
 from ..disk_gauge import DiskGauge
 from ..errors import CorruptFileError, DescriptorsExhaustedError
 from ..log_state import LogState
 from ..log_table import LogTable
+from ..log_tasks import start_log_task
 from ..partition_log import PartitionLog
 from .checkpointer import Checkpointer
 from .config import LogManagerConfig
@@ -79,13 +82,10 @@ class LogHousekeeping:
         self.others_lack_space = False  # followers on their disks can delete only what retention has deleted here
         self._logs_changed = False  # a log was created or removed since the last checkpoint
         self._checkpoint_timer: asyncio.TimerHandle | None = None
-        self._on_fatal: Callable[[Exception], None] | None = None
 
     def start(self, on_fatal: Callable[[Exception], None] | None = None) -> None:
-        """Starts the work on the running loop. `on_fatal` is called if a bug ends it."""
-        self._on_fatal = on_fatal
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="log-housekeeping")
-        self._task.add_done_callback(self._ended)
+        """Starts the work on the running loop. `on_fatal` is called if it finds an invariant broken."""
+        self._task = keep_running(self._run, name="log-housekeeping", on_fatal=on_fatal)
         for log in self._logs.values():
             self.watch(log)
 
@@ -127,13 +127,6 @@ class LogHousekeeping:
         if self._task is not None:
             self._logs_changed = True
             self._wake.set()
-
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, Exception):
-            logger.critical("housekeeping_ended error=%r", error, exc_info=error)
-            if self._on_fatal is not None:
-                self._on_fatal(error)
 
     async def stop(self) -> None:
         """Ends the work, and waits for running flushes."""
@@ -180,8 +173,10 @@ class LogHousekeeping:
             await job()
         except InvariantError:
             raise
-        except Exception as error:  # the outermost loop of the task: log the error and go on
+        except (OSError, KafkaStorageError) as error:  # a disk that has failed is reported as such
             logger.exception("housekeeping_failed job=%s error=%r", job.__name__, error)
+        except Exception as error:  # noqa: BLE001 - the other jobs still run
+            report_failure(error, name="log-housekeeping", subject=job.__name__)
 
     def _pause_ms(self) -> int:
         by_time = [log.config.flush_ms for log in self._logs.values() if log.config.flush_ms is not None]
@@ -199,13 +194,13 @@ class LogHousekeeping:
                 continue
             if now_ms - self._flushed_ms.get(log, now_ms - interval) >= interval:
                 self._flushed_ms[log] = now_ms
-                self._start(log, log.flush())
+                self._start_flush(log, log.flush)
 
     def flush_if_due(self, log: PartitionLog) -> None:
         """Flushes a log in the background for as long as a flush is due. Does nothing unless the work is started."""
         if log not in self._flushing and self._task is not None:  # a running task flushes new records too
             self._flushing.add(log)
-            self._start(log, self._flush_while_due(log))
+            self._start_flush(log, partial(self._flush_while_due, log))
 
     async def _flush_while_due(self, log: PartitionLog) -> None:
         try:
@@ -217,16 +212,16 @@ class LogHousekeeping:
         finally:
             self._flushing.discard(log)
 
-    def _start(self, log: PartitionLog, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work, name=f"flush-{log.topic_partition}")
+    def _start_flush(self, log: PartitionLog, flush: Callable[[], Awaitable[None]]) -> None:
+        task = start_log_task(log, self._flush(log, flush), name="flush")
         self._flushes.add(task)
-        task.add_done_callback(self._flush_ended)
+        task.add_done_callback(self._flushes.discard)
 
-    def _flush_ended(self, task: asyncio.Task[None]) -> None:
-        self._flushes.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if error is not None:  # the log has failed, and has reported that itself
-            logger.error("flush_failed task=%s error=%s", task.get_name(), error)
+    async def _flush(self, log: PartitionLog, flush: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await flush()
+        except KafkaStorageError as error:  # if the log has failed, it has reported that itself
+            logger.error("flush_failed partition=%s error=%s", log.topic_partition, error)
 
     # -- the rest
 

@@ -15,6 +15,7 @@ from typing import Final
 from ....cluster.clock import Clock
 from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, write_file_atomically
 from ....proto.errors import KafkaStorageError
+from ....transport.background import keep_running, report_failure
 from ....transport.shielding import to_the_end
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
@@ -55,8 +56,8 @@ class LogScrubber:
         """Starts the work on the running loop."""
         if self._config.scrub_bytes_per_second:
             self._tasks = [
-                asyncio.create_task(self._scrub(), name="log-scrub"),
-                asyncio.create_task(self._watch_files(), name="log-file-check"),
+                keep_running(self._scrub, name="log-scrub"),
+                keep_running(self._watch_files, name="log-file-check"),
             ]
 
     async def stop(self) -> None:
@@ -89,8 +90,8 @@ class LogScrubber:
                         await self._write_place((*log.topic_partition, step.next_offset))
         except KafkaStorageError as error:
             logger.warning("log_scrub_failed partition=%s error=%s", log.topic_partition, error)
-        except Exception as error:  # the outermost loop of the task: log the error and go on
-            logger.exception("log_scrub_failed partition=%s error=%r", log.topic_partition, error)
+        except Exception as error:  # noqa: BLE001 - the other logs are still checked
+            report_failure(error, name="log-scrub", subject=log.topic_partition)
 
     def _read_place(self) -> _Place:
         try:

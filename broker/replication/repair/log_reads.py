@@ -8,9 +8,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from ....proto.errors import KafkaStorageError
+from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
 from ...log.scrub import check_identities, scrub_log
@@ -24,9 +26,7 @@ _READS_AT_ONCE: Final = 2
 class LogReads:
     """One per broker. The reads go at full speed, and few at a time."""
 
-    def __init__(self, on_ended: Callable[[asyncio.Task[None]], None]) -> None:
-        """Sets up the reads. `on_ended` is called with each task that has ended, perhaps because of a bug."""
-        self._on_ended = on_ended
+    def __init__(self) -> None:
         self._slots = asyncio.Semaphore(_READS_AT_ONCE)
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_stopped = False
@@ -35,10 +35,9 @@ class LogReads:
         """Returns a task that ends when the log has been read, or is closed; None if the broker is stopping."""
         if self._is_stopped:
             return None
-        task = asyncio.create_task(self._read_until_done(log), name=f"log-read-{log.topic_partition}")
+        task = keep_running(partial(self._read_until_done, log), name="log-read", subject=log.topic_partition)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(self._on_ended)
         return task
 
     async def shutdown(self) -> None:

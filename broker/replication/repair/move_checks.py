@@ -16,12 +16,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
 from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....transport.background import keep_running
 from ....transport.cancellation import end_tasks
 from ..streams.command_sender import CommandSender, Submit
 from .log_reads import READ_AGAIN_SECONDS, LogReads, check_files
@@ -44,13 +46,10 @@ class MoveChecks:
         reads: LogReads,
         submit: Submit,
         random: Random,
-        on_ended: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """Sets up the checks. `on_ended` is called with each task that has ended, perhaps because of a bug."""
         self._broker_id = broker_id
         self._image = image
         self._reads = reads
-        self._on_ended = on_ended
         self.sender: Final[CommandSender[Partition]] = CommandSender(
             self, submit=submit, broker_epoch=broker_epoch, random=random
         )
@@ -70,8 +69,7 @@ class MoveChecks:
         if not image.removing_replicas or partition in self._tasks or self._is_stopped:
             return
         if self._awaited(partition) is not None:
-            task = self._tasks[partition] = asyncio.create_task(self._run(partition), name=f"move-check-{partition}")
-            task.add_done_callback(self._on_ended)
+            self._tasks[partition] = keep_running(partial(self._run, partition), name="move-check", subject=partition)
 
     def removed(self, partition: Partition) -> None:
         self._fresh.discard(partition)
@@ -96,18 +94,16 @@ class MoveChecks:
         )
 
     async def _run(self, partition: Partition) -> None:
-        try:
-            while self._awaited(partition) is not None:
-                if partition in self._checked:
-                    self.sender.want(partition)
-                    await asyncio.sleep(_LOOK_AGAIN_SECONDS)
-                elif (partition in self._fresh or await self._read(partition)) and check_files(partition.log):
-                    self._checked.add(partition)
-                else:
-                    await asyncio.sleep(READ_AGAIN_SECONDS)
-        finally:
-            self._checked.discard(partition)
-            del self._tasks[partition]
+        while self._awaited(partition) is not None:
+            if partition in self._checked:
+                self.sender.want(partition)
+                await asyncio.sleep(_LOOK_AGAIN_SECONDS)
+            elif (partition in self._fresh or await self._read(partition)) and check_files(partition.log):
+                self._checked.add(partition)
+            else:
+                await asyncio.sleep(READ_AGAIN_SECONDS)
+        self._checked.discard(partition)
+        del self._tasks[partition]
 
     async def _read(self, partition: Partition) -> bool:
         return await self._reads.read(partition.log, lambda: self._awaited(partition) is not None)

@@ -17,18 +17,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from ....cluster.image import MetadataImage
 from ....proto.command_pb2 import Command, ReplicaFailedCommand
 from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
+from ....transport.background import keep_running
 from ....transport.backoff import Backoff
 from ...log.damage import DamagedRange
+from ...log.log_tasks import start_log_task
 from ...log.segments.segment import LOG_SUFFIX, file_name
 from ..problems import ProblemKind
 from ..streams.command_sender import Submit
@@ -75,9 +78,7 @@ class Repairs:
         transport: ReplicaTransport,
         submit: Submit,
         random: Random,
-        on_ended: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """Sets up the repairs. `on_ended` is called with each task that has ended, perhaps because of a bug."""
         self._broker_id = broker_id
         self._broker_epoch = broker_epoch
         self._image = image
@@ -85,7 +86,6 @@ class Repairs:
         self._transport = transport
         self._submit = submit
         self._random = random
-        self._on_ended = on_ended
         self._running: dict[Partition, _Running] = {}
         self._with_stale_segments: set[Partition] = set()  # lead until another replica can
         self._tasks: set[asyncio.Task[None]] = set()
@@ -100,7 +100,8 @@ class Repairs:
         is_new = partition.log.state.has_stale_segments and partition not in self._with_stale_segments
         if is_new and not self._is_stopped and self._may_be_replaced(partition):
             self._with_stale_segments.add(partition)
-            self._start(self._hand_over_stale_segments(partition), f"stale-segments-hand-over-{partition}")
+            hand_over = partial(self._hand_over_stale_segments, partition)
+            self._keep(keep_running(hand_over, name="stale-segments-hand-over", subject=partition))
 
     def is_running(self, partition: Partition) -> bool:
         """Returns True until the repair of this replica has done its last write."""
@@ -155,18 +156,25 @@ class Repairs:
         running = self._running.get(partition)
         if running is None:
             running = self._running[partition] = _Running(ReplicaRepair(partition, self._ask))
-            self._start(self._run(partition, running), f"repair-{partition}")
-            self._start(self._hand_over_if_slow(partition, running), f"repair-hand-over-{partition}")
+            self._keep(start_log_task(partition.log, self._run(partition, running), name="repair"))
+            hand_over = partial(self._hand_over_if_slow, partition, running)
+            self._keep(keep_running(hand_over, name="repair-hand-over", subject=partition))
         running.wakeup.set()
         self._report(partition, running)
 
-    def _start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        task = asyncio.create_task(work, name=name)
+    def _keep(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(self._on_ended)
 
     async def _run(self, partition: Partition, running: _Running) -> None:
+        try:
+            await self._repair_until_intact(partition, running)
+        finally:
+            del self._running[partition]
+        partition.log.damage.save_if_possible()
+        self._report(partition, running)
+
+    async def _repair_until_intact(self, partition: Partition, running: _Running) -> None:
         backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
         while partition.closed is None and partition.log.damage:
             async with running.lock, self._slots:
@@ -184,9 +192,6 @@ class Repairs:
                 with suppress(TimeoutError):
                     async with asyncio.timeout((backoff.next_ms() - _RETRY_MS) / 1000):
                         await running.wakeup.wait()
-        del self._running[partition]
-        partition.log.damage.save_if_possible()
-        self._report(partition, running)
 
     # -- the other replicas
 

@@ -59,43 +59,48 @@ class CommandSender(Generic[T]):
         self._wake.set()
 
     async def run(self) -> None:
-        """Sends until cancelled."""
+        """Sends until cancelled. After an error, what was being sent is still wanted."""
         backoff = self._new_backoff()
         while True:
-            await self._wake.wait()
-            self._wake.clear()
             while self._wanted:
                 if await self._send_some():
                     backoff.reset()
                 else:
                     await backoff.pause()
+            self._wake.clear()
+            await self._wake.wait()
 
     async def _send_some(self) -> bool:
         """Sends one command. Returns False if a part of it must be sent again after a pause."""
         replicas = list(self._wanted)[:_REPLICAS_MAX]
         for replica in replicas:
             del self._wanted[replica]
+        again = replicas
+        try:
+            again = await self._send(replicas)
+        finally:
+            self._wanted.update(dict.fromkeys(again))
+        return not again
+
+    async def _send(self, replicas: list[T]) -> list[T]:
+        """Sends one command for these replicas, and returns those that must ask again."""
         broker_epoch = self._broker_epoch()
         command, asked = self._kind.build(replicas, broker_epoch)
         if not asked:
-            return True
+            return []
         command.request_id = self._random.randbytes(16)
         response = await self._submit_until_answered(command, broker_epoch)
         if response is None:
-            again = replicas
-        elif response.error_code:
+            return replicas
+        if response.error_code:
             logger.warning(
                 "command_refused kind=%s error=%s message=%s",
                 command.WhichOneof("command"),
                 ErrorCode.of(response.error_code).name,
                 response.error_message,
             )
-            again = replicas
-        else:
-            again = self._kind.answered(asked, response)
-        for replica in again:
-            self._wanted[replica] = None
-        return not again
+            return replicas
+        return self._kind.answered(asked, response)
 
     async def _submit_until_answered(self, command: Command, broker_epoch: BrokerEpoch) -> CommandResponse | None:
         """Returns the answer; None once this broker has registered again, which makes every attempt void (KIP-903)."""

@@ -16,6 +16,7 @@ from ....cluster.broker import Endpoint
 from ....cluster.invariant import InvariantError
 from ....proto.errors import ErrorCode, NetworkError
 from ....proto.identifiers import BrokerEpoch, BrokerId
+from ....transport.background import keep_running, report_failure, start_task
 from ....transport.backoff import Backoff, equal_jitter
 from ....transport.cancellation import end_tasks
 from ..rules.replication_quota import ReplicationQuota
@@ -86,7 +87,7 @@ class ReplicaFetcher:
 
     def start(self) -> None:
         """Begins to fetch."""
-        self._task = asyncio.create_task(self._run(), name=f"fetcher-{self.leader_id}")
+        self._task = keep_running(self._run, name="fetcher", subject=self.leader_id, on_fatal=self._on_fatal)
 
     async def stop(self) -> None:
         """Ends the stream; returns once no more responses will be applied."""
@@ -121,12 +122,11 @@ class ReplicaFetcher:
             except NetworkError as error:
                 pause_ms = backoff.next_ms()
                 self._log_broken(str(error), pause_ms)
-            except InvariantError as error:
-                self._on_fatal(error)
-                return
-            except Exception as error:  # the outermost loop of the task: log it and continue
+            except InvariantError:
+                raise
+            except Exception as error:  # noqa: BLE001 - a long pause would hold up all partitions of this leader
                 pause_ms = _RECONNECT_MS_MAX
-                logger.exception("replica_fetcher_failed leader=%d error=%r", self.leader_id, error)
+                report_failure(error, name="fetcher", subject=self.leader_id)
             await asyncio.sleep(equal_jitter(self._random, pause_ms) / 1000)
 
     def _log_broken(self, reason: str, pause_ms: float) -> None:
@@ -158,7 +158,7 @@ class ReplicaFetcher:
             await stream.write(self._session.request(self._broker_epoch(), first, CREDIT_BYTES))
             if self._marked:
                 self._has_requests.set()
-            writer = asyncio.create_task(self._write(stream), name=f"fetcher-writer-{self.leader_id}")
+            writer = start_task(self._write(stream), name="fetcher-writer", subject=self.leader_id)
             while True:
                 await self._receive(stream)
         finally:
@@ -198,4 +198,6 @@ class ReplicaFetcher:
                     credit_bytes = 0
         except NetworkError as error:
             logger.debug("replica_stream_write_failed leader=%d error=%s", self.leader_id, error)
-            await stream.close()
+        except Exception as error:  # noqa: BLE001 - the reader must not wait for responses to requests that are not sent
+            report_failure(error, name="fetcher-writer", subject=self.leader_id)
+        await stream.close()

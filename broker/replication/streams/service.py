@@ -27,6 +27,7 @@ from ....proto.replication_pb2 import (
     ReplicaFetchRequest,
     ReplicaFetchResponse,
 )
+from ....transport.background import start_awaited
 from ....transport.local_sockets import widen_local_sockets
 from ..repair.source import serve_range
 from ..rules.replication_quota import ReplicationQuota
@@ -235,7 +236,7 @@ def _refusal(error: ErrorCode) -> bytes:
 
 async def _until_first_ends(*work: Awaitable[None]) -> None:
     """Runs both until one ends, then stops the other; raises what the one raised."""
-    tasks = [asyncio.ensure_future(awaitable) for awaitable in work]
+    tasks = [start_awaited(awaitable) for awaitable in work]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

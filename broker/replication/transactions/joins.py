@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
+from ....transport.background import start_task
 from ....transport.cancellation import end_tasks
 from ....transport.timeouts import TIMEOUT_MS_MAX
 from .guards import TransactionGuard, TransactionGuards
@@ -63,9 +64,7 @@ class TransactionJoins:
         joins = self._next.get(writer)
         if joins is None:
             joins = self._next[writer] = []
-            task = asyncio.create_task(
-                self._ask(writer), name=f"join-transaction-{writer.transaction.transactional_id}"
-            )
+            task = start_task(self._ask(writer), name="join-transaction", subject=writer.transaction.transactional_id)
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         joins.append(join)
@@ -90,8 +89,6 @@ class TransactionJoins:
                 responses = await self._checker.check(question)
         except TimeoutError:
             logger.warning("transaction_coordinator_silent question=%s", question)
-        except Exception:  # the outermost loop of the task
-            logger.exception("transaction_check_failed question=%s", question)
         finally:
             _respond(joins, dict(zip(partitions, responses, strict=False)))
 

@@ -15,6 +15,7 @@ from http.client import HTTPException
 from typing import Any, Final
 from urllib.error import HTTPError
 
+from ....transport.background import start_task
 from .exchange import LoginError, LoginPostponedError
 from .web_token import Json, SignedToken, has_signature_of
 
@@ -93,7 +94,7 @@ class KeySet:
     async def _refresh(self, seconds_max: float | None) -> None:
         """Waits for the keys to be read, if it is time. That goes on if the client who has caused it disconnects."""
         if self._reading is None and self._monotonic_s() >= self._next_read_s:
-            self._reading = asyncio.get_running_loop().create_task(self._read_keys())
+            self._reading = start_task(self._read_keys(), name="read-signing-keys")
         if self._reading is not None:
             await asyncio.wait({self._reading}, timeout=seconds_max)
 

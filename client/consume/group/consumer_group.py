@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from ....proto.identifiers import TopicPartition
+from ....transport.background import start_task
 from ....transport.cancellation import end_tasks
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
@@ -149,7 +150,7 @@ class ConsumerGroup:
 
     def _begin_to_make_way(self) -> None:
         if self in _interrupted and (self._making_way is None or self._making_way.done()):
-            self._making_way = self._loop.create_task(self._make_way())
+            self._making_way = start_task(self._make_way(), name="make-way")
 
     async def _make_way(self) -> None:
         if not self.member.lost and (offsets := self.offsets.finished()):

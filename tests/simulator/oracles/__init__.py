@@ -261,6 +261,9 @@ class Oracles:
         for where, error in failures:
             if not self._was_provoked(where, error):
                 self.findings.report(0, f"unforeseen: {where} failed with {error!r}")
+        while self.world.failed_tasks:
+            where, error = self.world.failed_tasks.pop(0)
+            self.findings.report(0, f"unforeseen: {where} failed with {error!r}")
 
     def _was_provoked(self, where: str, error: BaseException) -> bool:
         if self.durability is not None and self.durability.has_provoked(where, error):

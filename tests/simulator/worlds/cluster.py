@@ -38,6 +38,7 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.server import ControllerServer
+from klamm.transport.background import watch_failures
 from simulator.damage.injector import Injector
 from simulator.ledger import Ledger
 from simulator.machine.bucket import SimulatedBucket
@@ -259,6 +260,7 @@ class ClusterWorld:
         self.transcript = Transcript(loop)
         self.ledger = Ledger(loop)
         self.failures: list[tuple[str, BaseException]] = []
+        self.failed_tasks: list[tuple[str, BaseException]] = []  # no fault excuses these; the oracles take them out
         self.buried = False
         self.crash_client: Callable[[Random], None] = lambda _: None
         self.add_client: Callable[[Random], None] = lambda _: None
@@ -347,6 +349,18 @@ class ClusterWorld:
         self.transcript.note(f"error {process} {where} {error!r}")
         self.failures.append((f"{process} {where}", error))
 
+    def note_failed_task(self, name: str, error: BaseException) -> None:
+        """Notes the error of a background task."""
+        if not self.buried:
+            where = f"{current_process.get()} task {name}"
+            self.transcript.note(f"error {where} {error!r}")
+            self.failed_tasks.append((where, error))
+
+    def check_tasks(self) -> None:
+        """Fails if the error of a task was not handled, and no oracle has reported that."""
+        for where, error in self.failed_tasks:
+            raise AssertionError(f"{where} has failed with {error!r}") from error
+
     def note_problem(self, context: dict[str, Any]) -> None:
         """Notes an error of a callback or an unwatched task."""
         if "MessageAccumulator._pop_batch" in str(context.get("message")):
@@ -358,7 +372,10 @@ class ClusterWorld:
 
 
 def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], **shape: int) -> T:
-    """Runs `main` in a world that nothing outside can influence."""
+    """Runs `main` in a world that nothing outside can influence.
+
+    :raises AssertionError: a background task has failed
+    """
     loop = SimulatedLoop()
     asyncio.set_event_loop(loop)
     was_collecting = gc.isenabled()
@@ -367,9 +384,11 @@ def simulate(seed: int, main: Callable[[ClusterWorld], Coroutine[Any, Any, T]], 
         with _chance_and_time(loop, seed), aiokafka_in_order(), threads_in_line(), _no_set_of_tasks(), _small_logs():
             world = ClusterWorld(loop, seed, **shape)
             loop.set_exception_handler(lambda _, context: world.note_problem(context))
-            with _grpc(world), _codec_lock_per_process():
+            with _grpc(world), _codec_lock_per_process(), watch_failures(loop, world.note_failed_task):
                 try:
-                    return loop.run_until_complete(main(world))
+                    result = loop.run_until_complete(main(world))
+                    world.check_tasks()
+                    return result
                 finally:
                     _bury(world)
     finally:

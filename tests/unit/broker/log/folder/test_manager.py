@@ -763,7 +763,7 @@ def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
         clock.advance(2_000)
         checkpoint = "/data/recovery-point-offset-checkpoint"
         await _until(lambda: checkpoint in disk.files)
-        assert "housekeeping_failed job=apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
+        assert "task_failed task=log-housekeeping-apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
         await manager.shutdown(clean=False)
 
     asyncio.run(main())
