@@ -90,7 +90,9 @@ class Follower:
                 raise self._failure
 
     async def _start_over(self) -> None:
-        logger.warning("registry_reloads offset=%d reason=the topic was restored", self.replay.position)
+        logger.warning(
+            "registry_reloads offset=%d reason=the topic was restored, or reading has failed", self.replay.position
+        )
         self._counters["reloads"] += 1
         self.info = await self._log.open()
         await self.load()

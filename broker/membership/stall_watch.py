@@ -21,6 +21,7 @@ from ...cluster.clock import Clock
 from ...proto.controller_pb2 import ReportStallRequest
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.identifiers import BrokerId
+from ...transport.background import report_failure
 from ...transport.channels import blocking_controller_channel
 from ...transport.node_network import NodeNetwork
 from .lifecycle import SentHeartbeat

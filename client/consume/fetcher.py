@@ -26,6 +26,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
@@ -368,7 +369,7 @@ class Fetcher:
             topic_partition: timestamp for topic_partition, timestamp in to_reset.items() if topic_partition not in busy
         }
         if wanted and not self.closed:
-            task = self._loop.create_task(self._reset(wanted))
+            task = start_task(self._reset(wanted), name="reset-offsets")
             self._resets[task] = wanted
             task.add_done_callback(self._reset_done)
 

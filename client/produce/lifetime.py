@@ -13,6 +13,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
+from ...transport.background import start_task
 from ..network.loop_thread import LoopThread
 from .config import ProducerConfig
 from .producer_core import ProducerCore
@@ -84,7 +85,7 @@ def _close_soon(core: ProducerCore) -> None:
     """Starts to close the core of a producer that was freed. That can happen in any thread, so this must not wait."""
 
     def begin() -> None:
-        _closing[core] = asyncio.create_task(close_core(core, None))
+        _closing[core] = start_task(close_core(core, None), name="close-producer")
 
     core.cluster.channels.user.is_closing = True
     with suppress(RuntimeError):  # the loop is closed, so the core is left to `_give_up`

@@ -28,6 +28,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...proto.identifiers import TopicPartition
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.login_metadata import STREAM_ACCEPTED
 from ..network.system_clock import SystemClock
@@ -207,7 +208,7 @@ class ProduceStream:
         await end_tasks(*tasks)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work)
+        task = start_task(work, name="produce-stream")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

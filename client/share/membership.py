@@ -123,7 +123,7 @@ class Membership:
 
     def keep_login(self, stream: JobStream, running: asyncio.Task[KafkaError]) -> None:
         if self._cluster.channels.logs_in:
-            task = asyncio.create_task(self._stay_logged_in(stream, running))
+            task = start_task(self._stay_logged_in(stream, running), name="stay-logged-in")
             self._logins.add(task)
             task.add_done_callback(self._logins.discard)
 

@@ -19,6 +19,7 @@ from typing import Final
 
 from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError
+from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
 from ..network.locks import interrupt_safe
@@ -221,7 +222,7 @@ class ShareRuntime:
             if self.is_stopped:
                 self._core.retire(self._now_ms())
         running = self._start(session, stream)
-        task = asyncio.create_task(self._run(session, running))
+        task = start_task(self._run(session, running), name="job-session")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return running

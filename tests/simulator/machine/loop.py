@@ -14,7 +14,7 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from harness.virtual_loop import Deadlock, VirtualLoop
-from simulator.machine.process import current_process
+from simulator.machine.process import Process, current_process
 from simulator.machine.sockets import ListeningSocket, TcpServer, create_connection, create_server
 from simulator.machine.tcp import TcpTransport
 
@@ -38,6 +38,7 @@ class SimulatedTask(asyncio.Task[Any]):
     """A task with the same position in a set in every run."""
 
     _number: int
+    process: Process | None  # the one that has started it
 
     def __hash__(self) -> int:
         # The number is given on first use, which is at the same point in every run: few tasks are ever in a set.
@@ -102,6 +103,7 @@ class SimulatedLoop(VirtualLoop):
     def create_task(self, coro: Any, **options: Any) -> SimulatedTask:  # type: ignore[override]
         task = SimulatedTask(coro, loop=self, **options)
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # killed processes leave some
+        task.process = current_process.get()
         self.tasks.append(task)
         if len(self.tasks) > self._tasks_at_most:
             self.tasks = [each for each in self.tasks if not each.done()]

@@ -358,6 +358,11 @@ class ClusterWorld:
 
     def check_tasks(self) -> None:
         """Fails if the error of a task was not handled, and no oracle has reported that."""
+        running = [node.process for node in self.nodes if node.running]
+        for task in self.loop.tasks:
+            # asyncio would report an error that nobody has retrieved only when it collects the task.
+            if task._log_traceback and task.process in running and (unseen := task.exception()) is not None:
+                self.failed_tasks.append((f"{task.process} task {task.get_name()}", unseen))
         for where, error in self.failed_tasks:
             raise AssertionError(f"{where} has failed with {error!r}") from error
 

@@ -8,14 +8,14 @@ import asyncio
 import logging
 import re
 import struct
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
-from harness.counters import COUNTERS_TOPIC, IDLE_MS, Counted, CounterCoordinator, record
+from harness.counters import COUNTERS_TOPIC, IDLE_MS, Counted, CounterCoordinator, CounterReplay, CounterShard, record
 from harness.kafka_listener import OneBroker
 from harness.replicated_state_log import ReplicatedStateLog
 from harness.virtual_loop import VirtualClock, run_virtual
@@ -77,6 +77,28 @@ def run(scenario: Callable[[Counters], Coroutine[Any, Any, None]]) -> None:
         assert counters.failures == []
 
     run_virtual(main)
+
+
+def test_a_shard_whose_load_meets_a_bug_is_loaded_again_from_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    take_over = CounterShard.take_over
+    entries_at_start: list[int] = []
+
+    def fail_once(shard: CounterShard, replay: CounterReplay) -> Iterator[None]:
+        entries_at_start.append(len(shard.entries))
+        yield from take_over(shard, replay)
+        if len(entries_at_start) == 1:
+            raise ZeroDivisionError
+
+    async def scenario(counters: Counters) -> None:
+        assert await counters.coordinator.add("a", 2) == Counted(NONE, 2)
+        monkeypatch.setattr(CounterShard, "take_over", fail_once)
+        await counters.failover()
+        await asyncio.sleep(1)
+        assert entries_at_start == [0, 0]
+        assert counters.coordinator.value("a") == Counted(NONE, 2)
+
+    with pytest.raises(AssertionError, match="the task load has failed with ZeroDivisionError"):
+        run(scenario)  # which checks first that the broker was not stopped
 
 
 def test_what_was_answered_is_there_after_a_failover() -> None:
