@@ -173,6 +173,14 @@ class BrokerConfig:
         parse_int(minimum=100),
         "A follower that has not caught up with the leader for this long is removed from the in-sync replicas (ISR).",
     )
+    replica_receive_buffer_bytes: int = setting(
+        "replica.socket.receive.buffer.bytes",
+        1024 * 1024,
+        parse_int(minimum=-1),
+        "About how much a follower can receive from each leader per round trip. Raise it to fill a "
+        "[long link](../operations/troubleshooting.md#slow-networks). Values below the default have no effect, and "
+        "those above 64 MiB count as 64 MiB, or as less under a [memory limit](../security/memory.md#all-limits).",
+    )
     controlled_shutdown_timeout_ms: int = setting(
         "controlled.shutdown.timeout.ms",
         30_000,

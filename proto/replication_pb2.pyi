@@ -110,10 +110,13 @@ class ReplicaFetchRequest(_message.Message):
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     POSITIONS_FIELD_NUMBER: _builtins.int
     CREDIT_BYTES_FIELD_NUMBER: _builtins.int
+    WINDOW_BYTES_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     credit_bytes: _builtins.int
     """record bytes the leader may send beyond all it was allowed so far"""
+    window_bytes: _builtins.int
+    """the follower's gRPC window, in the first request; responses may grow with it"""
     @_builtins.property
     def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaPosition]: ...
     def __init__(
@@ -123,10 +126,11 @@ class ReplicaFetchRequest(_message.Message):
         broker_epoch: _builtins.int = ...,
         positions: _abc.Iterable[Global___ReplicaPosition] | None = ...,
         credit_bytes: _builtins.int = ...,
+        window_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "credit_bytes", b"credit_bytes", "positions", b"positions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "credit_bytes", b"credit_bytes", "positions", b"positions", "window_bytes", b"window_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -377,6 +377,18 @@ class LeaderReplica:
         """Keeps the producers' state at the end of an upload, for new followers and for the next upload."""
         self.uploaded_producers = (end_offset, snapshot)
 
+    def has_uncommitted_bytes(self, offset: Offset, *, more_than: int) -> bool:
+        """Returns True if the uncommitted batches from `offset` on have more than this many bytes.
+
+        It also returns True if their size is unknown, as for the batches of an earlier leader.
+        """
+        total_bytes = 0
+        for end_offset, size_bytes in reversed(self._uncommitted):
+            if end_offset <= offset or total_bytes > more_than:
+                break
+            total_bytes += size_bytes
+        return total_bytes > more_than
+
     # --- confirmation of the leadership ----------------------------------------------------------------------
 
     def wanted_from(self, broker_id: BrokerId) -> int:

@@ -53,7 +53,7 @@ _IGNORED: Final = {
         transaction.remove.expired.transaction.cleanup.interval.ms unclean.leader.election.interval.ms
     """,
     "tunes Kafka's replication; Klamm's followers get records of any size over streams": """
-        num.replica.fetchers replica.fetch. replica.high.watermark.checkpoint.interval.ms replica.socket.
+        num.replica.fetchers replica.fetch. replica.high.watermark.checkpoint.interval.ms replica.socket.timeout.ms
     """,
     "tunes Kafka's metadata log; Klamm's has [settings of its own](../reference/configuration.md#controllers)": """
         controller.quorum.append.linger.ms controller.quorum.election.backoff.max.ms

@@ -14,6 +14,7 @@ from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.problems import ReplicaProblems
 from klamm.broker.replication.streams.follower_session import CREDIT_BYTES
+from klamm.broker.replication.streams.in_flight import LIMIT_BYTES_MIN
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.image import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
@@ -135,6 +136,18 @@ class SessionFixture:
 
     def arm(self, *positions: ReplicaPosition, credit: int = CREDIT_BYTES) -> None:
         self.session.receive(ReplicaFetchRequest(broker_id=2, broker_epoch=2, positions=positions, credit_bytes=credit))
+
+    def prove_link_fast(self) -> None:
+        """Exchanges one message in no time, so that the session lifts its initial limit on the bytes in flight."""
+        number = len(self.partitions)
+        partition = self.make(number)
+        self.partitions[partition.key] = partition
+        self.append(number, size=LIMIT_BYTES_MIN)
+        self.arm(at(0, number), credit=1)
+        [data] = self.responses()
+        withdrawal = ReplicaPosition(topic_id=TOPIC_ID.bytes, partition=number, remove=True)
+        self.arm(withdrawal, credit=len(data.records))
+        del self.partitions[partition.key]
 
     def responses(self) -> list[ReplicaPartitionData]:
         response = self.session.next_response()

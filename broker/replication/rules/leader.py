@@ -132,7 +132,7 @@ class LeaderState:
         self.isr = IsrState.settled(isr, partition_epoch)
         self._workers = workers
         self._active_brokers = active_brokers
-        self._lag_time_max_ms = lag_time_max_ms
+        self.lag_time_max_ms: Final = lag_time_max_ms
         # If set, a follower may join the ISR only when this confirms that it has the leader's log start offset.
         self._has_log_start: Callable[[BrokerId, int], bool] | None = None
         self.followers: dict[BrokerId, FollowerProgress] = {
@@ -181,6 +181,15 @@ class LeaderState:
             elif follower.asked or follower.broker_id in self._active_brokers:
                 return False
         return True
+
+    def is_awaited(self, broker_id: BrokerId, now_ms: int) -> bool:
+        """Returns True if writes wait for this follower, or will as soon as its broker is unfenced."""
+        return broker_id in self.isr.maximal or not self.lags(broker_id, now_ms, more_than_ms=self.lag_time_max_ms)
+
+    def lags(self, broker_id: BrokerId, now_ms: int, *, more_than_ms: int) -> bool:
+        """Returns True if this broker has not been caught up for longer than this, or is no follower."""
+        follower = self.followers.get(broker_id)
+        return follower is None or not follower.caught_up(self.log_end_offset, now_ms, more_than_ms)
 
     def started(self, now_ms: int) -> Effects:
         """Begins the leadership. If the leader is alone in the ISR, all its records are committed."""
@@ -342,7 +351,7 @@ class LeaderState:
 
         It is about to join, and might never reach a high watermark that keeps moving ahead.
         """
-        return follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms) and self._eligible(follower)
+        return follower.caught_up(self.log_end_offset, now_ms, self.lag_time_max_ms) and self._eligible(follower)
 
     def _eligible(self, follower: FollowerProgress) -> bool:
         """Returns True if the follower's broker is active, and fetches with its current epoch (KIP-841, KIP-903)."""
@@ -361,7 +370,7 @@ class LeaderState:
             return False
         # Below min.insync.replicas the high watermark does not advance, so a follower can reach it and still be far
         # behind (KAFKA-19996).
-        return not self.under_min_isr or follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms)
+        return not self.under_min_isr or follower.caught_up(self.log_end_offset, now_ms, self.lag_time_max_ms)
 
     def _maybe_expand(self, follower: FollowerProgress, now_ms: int) -> tuple[SendAlterPartition, ...]:
         """Proposes to add a follower that fetched just now to the ISR, if it may join."""
@@ -369,6 +378,9 @@ class LeaderState:
             return ()
         if self._has_log_start is not None and not self._has_log_start(follower.broker_id, now_ms):
             return ()
+        # On a full link, the high watermark may be several fetches behind the log end. Without the usual time to get
+        # there, the follower would be removed again at the next tick.
+        follower.last_caught_up_ms = now_ms
         return self._propose(self.isr.committed | {follower.broker_id})
 
     def _maybe_expand_idle(self, now_ms: int) -> tuple[SendAlterPartition | AskFollowers, ...]:
@@ -398,7 +410,7 @@ class LeaderState:
             follower.broker_id
             for follower in self.followers.values()
             if follower.broker_id in self.isr.committed
-            and not follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms)
+            and not follower.caught_up(self.log_end_offset, now_ms, self.lag_time_max_ms)
         )
         return self._propose(self.isr.committed - lagging) if lagging else ()
 

@@ -20,7 +20,7 @@ from ....transport.background import keep_running, report_failure, start_task
 from ....transport.backoff import Backoff, equal_jitter
 from ....transport.cancellation import end_tasks
 from ..rules.replication_quota import ReplicationQuota
-from .follower_session import CREDIT_BYTES, FollowerSession
+from .follower_session import FollowerSession, credit_for
 from .lost_leaders import LostLeaders
 from .transport import ReplicaStream, ReplicaTransport
 
@@ -155,7 +155,10 @@ class ReplicaFetcher:
             self._marked = dict.fromkeys(keys[REQUEST_PARTITIONS_MAX:])
             self._credit_bytes = 0
             first = keys[:REQUEST_PARTITIONS_MAX]
-            await stream.write(self._session.request(self._broker_epoch(), first, CREDIT_BYTES))
+            window_bytes = self._transport.window_bytes
+            request = self._session.request(self._broker_epoch(), first, credit_for(window_bytes))
+            request.window_bytes = window_bytes
+            await stream.write(request)
             if self._marked:
                 self._has_requests.set()
             writer = start_task(self._write(stream), name="fetcher-writer", subject=self.leader_id)

@@ -30,10 +30,15 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 CREDIT_BYTES: Final = 8 * 1024 * 1024
-"""How many bytes of records may be in flight on one stream."""
+"""How many bytes of records may be in flight on one stream, unless its window is larger than the default."""
 _BACKOFF_MS: Final = 20
 _BACKOFF_FOR_METADATA_MS: Final = 100
 _BACKOFF_MS_MAX: Final = 1_000
+
+
+def credit_for(window_bytes: int) -> int:
+    """Returns the credit of a stream with this gRPC window. The response that is being read comes on top of that."""
+    return max(CREDIT_BYTES, 2 * window_bytes)
 
 
 @dataclass(slots=True)

@@ -10,6 +10,9 @@ With many small appends, messages cost more than the records in them. So after a
 the follower's next request, and carries everything that became ready in that time. Under a heavy load of small batches,
 it may also wait for more batches (`gathering.py`).
 
+On a full link, partitions whose writes wait for this follower go before those that are catching up (`send_queue.py`),
+and only as much is in flight as the link carries in a short time (`in_flight.py`).
+
 Memory is bounded: positions hold no records, the number of positions for unknown partitions is limited, and records are
 read from the log only when the stream can take the next message.
 
@@ -24,6 +27,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from ....cluster.clock import Clock
+from ....cluster.memory_scale import MEMORY_SCALE
 from ....proto.errors import ErrorCode, KafkaStorageError, OffsetOutOfRangeError
 from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, LeaderEpoch, Offset
 from ....proto.records.batch import Buffer
@@ -38,6 +42,8 @@ from ..guard import first_batch_offset
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
 from .gathering import Gathering
+from .in_flight import InFlight
+from .send_queue import BEHIND, LARGE, SMALL, SendQueue
 
 if TYPE_CHECKING:
     from ..leader_replica import LeaderReplica, PartitionKey
@@ -52,6 +58,17 @@ The follower may open a file for each of them, and does nothing else in that tim
 would even miss heartbeats.
 """
 PARTITION_BYTES_MAX: Final = 1024 * 1024
+SIZE_FACTOR_MAX: Final = 8
+"""Both limits on bytes grow with the follower's window, by up to this factor.
+
+A partition gets one response per round trip, so a larger window alone would not help a single partition.
+"""
+SHARED_RESPONSES: Final = 3
+"""Partitions that take turns split the limit on bytes in flight into this many responses, to keep the link busy."""
+SMALL_LAG_BYTES: Final = 64 * 1024
+"""An in-sync replica that lacks at most this many bytes goes before those that lack more."""
+LATE_MS: Final = 1_000
+"""If an in-sync replica lags by more than this, replicas that are catching up get no more than their share."""
 HIGH_WATERMARK_DELAY_MS: Final = 500
 """How long a new high watermark waits for records to travel with.
 
@@ -144,7 +161,7 @@ class LeaderSession:
         self._wake_later = wake_later
         self._high_watermark_delay_ms = high_watermark_delay_ms
         self._positions: dict[PartitionKey, Position] = {}
-        self._ready: dict[PartitionKey, None] = {}  # positions with something to send, oldest first
+        self._ready = SendQueue()  # positions with something to send
         self._lazy: dict[PartitionKey, None] = {}
         self._lazy_due_ms = 0
         self._ahead: dict[PartitionKey, None] = {}
@@ -153,6 +170,9 @@ class LeaderSession:
         self._resting: dict[PartitionKey, None] = {}  # throttled positions, oldest first
         self._rest_due_ms = 0
         self._credit_bytes = 0
+        self._in_flight = InFlight()
+        self._size_factor = 1
+        self._at_risk_until_ms = 0  # until then, an in-sync replica is at risk of being removed for its lag
         self._unanswered: set[PartitionKey] = set()  # partitions of the last small response that await a request
         self._response_due_ms = 0
         self._gathering = Gathering()
@@ -176,6 +196,9 @@ class LeaderSession:
         """Stores the follower's new positions, and its credit: the additional bytes of records that it can take."""
         self._credit_bytes += request.credit_bytes
         now_ms = self._clock.monotonic_ms()
+        self._in_flight.returned(request.credit_bytes, now_ms)
+        if request.window_bytes > RESPONSE_BYTES_MAX:
+            self._size_factor = min(request.window_bytes // RESPONSE_BYTES_MAX, MEMORY_SCALE.of(SIZE_FACTOR_MAX))
         was_unanswered = bool(self._unanswered)
         for position in request.positions:
             key = (position.topic_id, position.partition)
@@ -187,13 +210,12 @@ class LeaderSession:
                     self._positions[key] = Position(
                         position.current_leader_epoch, Offset(0), None, 0, 0, log_start_only=True
                     )
-                    self._ready[key] = None
+                    self._ready.add(key)
             else:
                 self._arm(key, position, now_ms)
         if was_unanswered and not self._unanswered:
             self._gathering.answered(now_ms)
-        if self._ready and self._credit_bytes > 0:
-            self._wake()
+        self._wake_if_ready()
 
     def _arm(self, key: PartitionKey, asked: ReplicaPosition, now_ms: int) -> None:
         position = Position(
@@ -221,7 +243,10 @@ class LeaderSession:
             ahead = (
                 partition is None or partition.leader_epoch is None or partition.leader_epoch < position.leader_epoch
             )
-            (self._ahead if ahead else self._ready)[key] = None
+            if ahead:
+                self._ahead[key] = None
+            else:
+                self._ready.add(key)
             return
         if self.broker_id not in leader.state.followers:
             self._ahead[key] = None
@@ -230,7 +255,7 @@ class LeaderSession:
             partition.compaction.copied_by.add(self.broker_id)
         if position.is_recopying or _error_or_divergence(partition, position, self.broker_id) is not None:
             partition.compaction.follower_reported(self.broker_id, 0, is_recopying=position.is_recopying)
-            self._ready[key] = None
+            self._ready.add(key)
             if position.is_recopying:  # treat its log as empty, so that its last position no longer counts
                 leader.follower_fetched(self.broker_id, self.broker_epoch, Offset(0), now_ms)
             return
@@ -238,10 +263,10 @@ class LeaderSession:
         leader.follower_log_start(self.broker_id, Offset(position.log_start_offset))
         leader.confirmed(self.broker_id, position.confirmed_round)
         leader.follower_fetched(self.broker_id, self.broker_epoch, position.fetch_offset, now_ms)
-        if self._positions.get(key) is not position or key in self._ready:
+        if self._positions.get(key) is not position or self._ready.has(key):
             return  # `follower_fetched` has already queued a response for this partition
         if partition.log.log_end_offset > position.fetch_offset or self._owes_a_response(key, leader):
-            self._ready[key] = None
+            self._ready.add(key)
             return
         leader.armed[self] = None
         start = partition.log.log_start_offset
@@ -268,7 +293,7 @@ class LeaderSession:
     def _forget(self, key: PartitionKey) -> None:
         if self._positions.pop(key, None) is None:
             return
-        self._ready.pop(key, None)
+        self._ready.remove(key)
         self._lazy.pop(key, None)
         self._ahead.pop(key, None)
         self._resting.pop(key, None)
@@ -285,8 +310,14 @@ class LeaderSession:
         for key in tuple(self._ahead):
             del self._ahead[key]
             self._look_at(key, self._positions[key], now_ms)
-        if self._ready:
+        self._wake_if_ready()
+
+    def _wake_if_ready(self) -> None:
+        if self._can_send():
             self._wake()
+
+    def _can_send(self) -> bool:
+        return not self._ready.is_empty and self._credit_bytes > 0 and not self._in_flight.is_full
 
     def close(self) -> None:
         """Forgets all positions, because the stream is gone."""
@@ -297,20 +328,19 @@ class LeaderSession:
 
     def data_ready(self, key: PartitionKey) -> None:
         if key in self._positions:
-            self._ready[key] = None
+            self._ready.add(key)
             self._lazy.pop(key, None)
             self._resting.pop(key, None)
-            if self._credit_bytes > 0:
-                self._wake()
+            self._wake_if_ready()
 
     def high_watermark_ready(self, key: PartitionKey) -> None:
-        if key in self._positions and key not in self._ready:
+        if key in self._positions and not self._ready.has(key):
             if not self._lazy:
                 self._release_within(self._high_watermark_delay_ms)
             self._lazy[key] = None
 
     def log_start_ready(self, key: PartitionKey) -> None:
-        if key in self._positions and key not in self._ready:
+        if key in self._positions and not self._ready.has(key):
             self._release_within(PROMPT_DELAY_MS)
             self._lazy[key] = None
 
@@ -336,75 +366,141 @@ class LeaderSession:
             return
         if self._lazy:
             self._wake_later(left_ms)
-        if self._ready and self._credit_bytes > 0:
-            self._wake()
+        self._wake_if_ready()
 
     def release_lazy(self) -> None:
         """Marks the delayed high watermarks and log start offsets as ready to be sent without records."""
         for key in self._lazy:
-            self._ready[key] = None
+            self._ready.add(key)
             self._disarm(key)
         self._lazy.clear()
-        if self._ready and self._credit_bytes > 0:
-            self._wake()
+        self._wake_if_ready()
 
     def next_response(self) -> bytes | None:
         """Returns the next encoded `ReplicaFetchResponse`, or None if nothing can be sent now."""
-        if not self._ready or self._credit_bytes <= 0:
+        if not self._can_send():
             return None
         now_ms = self._clock.monotonic_ms()
         if self._must_wait(now_ms):
             return None
-        budget = min(RESPONSE_BYTES_MAX, self._credit_bytes)
+        budget = 0
         sent_bytes = 0
+        is_late = False
+        is_catching_up = False
         response = EncodedResponse()
         with_records: list[Partition] = []
-        while self._ready and sent_bytes < budget and response.partition_count < RESPONSE_PARTITIONS_MAX:
-            key = next(iter(self._ready))
-            del self._ready[key]
-            position = self._positions[key]
-            partition = self._partitions.get(key)
-            max_bytes = budget - sent_bytes
-            if partition is not None and not position.log_start_only:
-                max_bytes = self._allowed_bytes(partition, position, max_bytes)
-                if not max_bytes and self._rests(partition, position):
-                    continue
-            del self._positions[key]
-            self._disarm(key)
-            self._lazy.pop(key, None)  # a throttled position can wait for several things
-            self._resting.pop(key, None)
-            records: Buffer = b""
-            data = ReplicaPartitionData(
-                topic_id=key[0],
-                partition=key[1],
-                leader_epoch=position.leader_epoch,
-                fetch_offset=position.fetch_offset,
-            )
-            if position.log_start_only:
-                data.is_log_start_only = True
-                if partition is not None and self._leader_for(partition, position) is not None:
-                    _fill_log_start(data, partition)
-            elif partition is None:
-                data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
-            else:
-                records = self._fill(data, partition, position, max_bytes)
-                if records:
-                    self._count(partition, len(records))
-                    sent_bytes += len(records)
-                    with_records.append(partition)
-            response.add(data, records)
+        while response.partition_count < RESPONSE_PARTITIONS_MAX:
+            lane = self._next_lane(now_ms)
+            if lane is None:
+                break
+            if not sent_bytes:
+                budget = self._response_bytes_max(lane)
+                is_catching_up = lane == BEHIND
+            # The follower reads a response only when all of it has arrived, so writes do not share one with a copy.
+            if sent_bytes >= budget or is_catching_up != (lane == BEHIND):
+                break
+            key = self._ready.first(lane)
+            self._ready.remove(key)
+            size_bytes = self._answer(key, response, budget - sent_bytes)
+            if not size_bytes:
+                continue
+            partition = self._partitions[key]
+            with_records.append(partition)
+            sent_bytes += size_bytes
+            if lane == LARGE and partition.leader is not None:
+                is_late |= self._check_lag(partition.leader, now_ms)
+            self._ready.sent(lane, size_bytes, is_at_risk=now_ms < self._at_risk_until_ms)
+            if size_bytes > budget // 2:
+                break  # the next partition would spend its turn on the rest, and could not be in flight separately
         if not response.partition_count:
             return None
+        self._in_flight.sent(sent_bytes, now_ms, is_late=is_late)
+        self._note_sent(with_records, sent_bytes, now_ms)
+        return response.to_bytes()
+
+    def _next_lane(self, now_ms: int) -> int | None:
+        """Returns the lane to serve next, or None.
+
+        A position is assigned to its lane only when its turn comes, because more records may arrive while it waits.
+        """
+        while True:
+            lane = self._ready.next_lane(has_late_records=self._in_flight.has_late_records)
+            if lane != SMALL:
+                return lane
+            key = self._ready.first(SMALL)
+            lane = self._lane_for(key, now_ms)
+            if lane == SMALL:
+                return lane
+            self._ready.move(key, lane)
+
+    def _lane_for(self, key: PartitionKey, now_ms: int) -> int:
+        fetch_offset = self._positions[key].fetch_offset
+        partition = self._partitions.get(key)
+        leader = None if partition is None else partition.leader
+        if leader is None or fetch_offset >= leader.state.log_end_offset:
+            return SMALL
+        if not leader.state.is_awaited(self.broker_id, now_ms):
+            return BEHIND
+        return LARGE if leader.has_uncommitted_bytes(fetch_offset, more_than=SMALL_LAG_BYTES) else SMALL
+
+    def _check_lag(self, leader: LeaderReplica, now_ms: int) -> bool:
+        """Returns True if this in-sync replica is late, and notes if it has used up half of the allowed lag."""
+        half_ms = leader.state.lag_time_max_ms // 2
+        if leader.state.lags(self.broker_id, now_ms, more_than_ms=half_ms):
+            self._at_risk_until_ms = now_ms + half_ms  # the lag is measured in steps, so one good value proves little
+            return True
+        return leader.state.lags(self.broker_id, now_ms, more_than_ms=LATE_MS)
+
+    def _response_bytes_max(self, lane: int) -> int:
+        """Returns the most bytes of records for a response that begins with the next partition of this lane."""
+        limit_bytes = self._in_flight.limit_bytes
+        if self._ready.count(lane) > 1:
+            limit_bytes //= SHARED_RESPONSES
+        return min(RESPONSE_BYTES_MAX * self._size_factor, self._credit_bytes, limit_bytes)
+
+    def _answer(self, key: PartitionKey, response: EncodedResponse, max_bytes: int) -> int:
+        """Adds the answer to a position to the response, unless it must rest. Returns the size of its records."""
+        position = self._positions[key]
+        partition = self._partitions.get(key)
+        if partition is not None and not position.log_start_only:
+            max_bytes = self._allowed_bytes(partition, position, max_bytes)
+            if not max_bytes and self._rests(partition, position):
+                return 0
+        del self._positions[key]
+        self._disarm(key)
+        self._lazy.pop(key, None)  # a throttled position can wait for several things
+        self._resting.pop(key, None)
+        records: Buffer = b""
+        data = ReplicaPartitionData(
+            topic_id=key[0],
+            partition=key[1],
+            leader_epoch=position.leader_epoch,
+            fetch_offset=position.fetch_offset,
+        )
+        if position.log_start_only:
+            data.is_log_start_only = True
+            if partition is not None and self._leader_for(partition, position) is not None:
+                _fill_log_start(data, partition)
+        elif partition is None:
+            data.error_code = ErrorCode.UNKNOWN_TOPIC_ID
+        else:
+            records = self._fill(data, partition, position, max_bytes)
+            if records:
+                self._count(partition, len(records))
+        response.add(data, records)
+        return len(records)
+
+    def _note_sent(self, with_records: list[Partition], sent_bytes: int, now_ms: int) -> None:
+        """Uses up the credit for a response, and notes what the next one should wait for."""
         self._credit_bytes -= sent_bytes
         self._gathering.sent(
             [replica.leader for replica in with_records if replica.leader is not None], sent_bytes, now_ms
         )
-        if sent_bytes <= SMALL_BYTES and not self._ready:
+        if sent_bytes <= SMALL_BYTES and self._ready.is_empty:
             # Do not wait for partitions that the follower must flush first: their next requests come late, and one by
             # one.
             self._unanswered = {replica.key for replica in with_records if not replica.log.owes_flush}
             self._response_due_ms = now_ms + RESPONSE_MS_MAX
-        return response.to_bytes()
 
     # --- throttled partitions --------------------------------------------------------------------------------
 
@@ -451,7 +547,7 @@ class LeaderSession:
             self._wake_later(left_ms)
             return
         for key in self._resting:
-            self._ready[key] = None
+            self._ready.add(key)
             self._disarm(key)
         self._resting.clear()
 
@@ -465,8 +561,8 @@ class LeaderSession:
         """Returns True if the next response must wait for the follower's next request, or for more batches."""
         if self._unanswered:
             left_ms = self._response_due_ms - now_ms
-        elif left_ms := self._gathering.left_ms(self._ready, now_ms):
-            for key in self._ready:  # arm them again, so that new batches wake this session
+        elif left_ms := self._gathering.left_ms(self._ready.keys, now_ms):
+            for key in self._ready.keys:  # arm them again, so that new batches wake this session
                 partition = self._partitions.get(key)
                 if partition is not None and partition.leader is not None:
                     partition.leader.armed[self] = None
@@ -517,7 +613,7 @@ class LeaderSession:
         try:
             return log.view(
                 position.fetch_offset,
-                max_bytes=min(max_bytes, PARTITION_BYTES_MAX),
+                max_bytes=min(max_bytes, PARTITION_BYTES_MAX * self._size_factor),
                 end_offset=log.log_end_offset,
                 min_one_batch=True,
             )

@@ -9,14 +9,17 @@ import grpc
 import grpc.aio
 
 from ....cluster.broker import Endpoint
+from ....cluster.memory_scale import MEMORY_SCALE
 from ....proto.errors import NetworkError
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub
-from ....transport.channels import replica_channel
+from ....transport.channels import WINDOW_BYTES, replica_channel, window_for
 from ....transport.node_network import TCP, NodeNetwork
 
 _RANGE_SECONDS: Final = 30.0
 """Enough for a large batch. A broker that is down or cut off fails sooner, because it takes no connection."""
+RECEIVE_BUFFER_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The largest window for the stream from each leader. A memory limit reduces it, like the broker's other buffers."""
 
 
 class ReplicaStream(Protocol):
@@ -36,6 +39,10 @@ class ReplicaStream(Protocol):
 class ReplicaTransport(Protocol):
     """Opens streams to leaders, and asks any replica for a range of its log."""
 
+    @property
+    def window_bytes(self) -> int:
+        """How many bytes a stream accepts before they are read."""
+
     def open(self, endpoint: Endpoint) -> ReplicaStream: ...
 
     async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
@@ -48,8 +55,8 @@ class ReplicaTransport(Protocol):
 class _GrpcReplicaStream:
     """One stream over a channel of its own."""
 
-    def __init__(self, endpoint: Endpoint, network: NodeNetwork) -> None:
-        self._channel = replica_channel(str(endpoint), network)
+    def __init__(self, endpoint: Endpoint, network: NodeNetwork, window_bytes: int) -> None:
+        self._channel = replica_channel(str(endpoint), network, window_bytes=window_bytes)
         stub: Any = ReplicationStub(self._channel)  # the channel decides whether calls are awaited
         self._call = stub.Replicate()
 
@@ -82,11 +89,13 @@ class _GrpcReplicaStream:
 class GrpcReplicaTransport:
     """Streams over gRPC."""
 
-    def __init__(self, network: NodeNetwork = TCP) -> None:
+    def __init__(self, network: NodeNetwork = TCP, receive_buffer_bytes: int = WINDOW_BYTES) -> None:
+        """Creates the transport. `receive_buffer_bytes` is the value of replica.socket.receive.buffer.bytes."""
         self._network = network
+        self.window_bytes: Final = window_for(min(receive_buffer_bytes, MEMORY_SCALE.of(RECEIVE_BUFFER_BYTES_MAX)))
 
     def open(self, endpoint: Endpoint) -> ReplicaStream:
-        return _GrpcReplicaStream(endpoint, self._network)
+        return _GrpcReplicaStream(endpoint, self._network, self.window_bytes)
 
     async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
         channel = replica_channel(str(endpoint), self._network)  # repairs are rare, so none is kept open

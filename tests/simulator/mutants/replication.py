@@ -15,6 +15,7 @@ from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.command_sender import CommandSender
 from klamm.broker.replication.streams.fetcher import ReplicaFetcher
 from klamm.broker.replication.streams.leader_session import LeaderSession
+from klamm.broker.replication.streams.send_queue import SendQueue
 from simulator.mutants.mutant import LIVENESS, Mutant, rewrite
 
 _REVERT: Final = """try:
@@ -225,5 +226,33 @@ MUTANTS: Final = (
         "KIP-73: at a low rate, it stays out of the ISR for hours.",
         (LIVENESS,),
         (rewrite(ReplicaFetcher, "quota_changed", ("self._ask_again(key)", "pass")),),
+    ),
+    Mutant(
+        "copy_goes_before_writes",
+        "A leader serves partitions that are catching up in turn with those whose writes wait for the follower.",
+        "On a full link, every write waits for a piece of each partition that is behind.",
+        (LIVENESS,),
+        (rewrite(LeaderSession, "_lane_for", ("return BEHIND", "return SMALL")),),
+    ),
+    Mutant(
+        "copy_gets_no_share",
+        "Partitions that are catching up get only what the in-sync ones leave of the link.",
+        "Beside a busy topic, they never join the ISR.",
+        (LIVENESS,),
+        (rewrite(SendQueue, "sent", ("+= size_bytes // bytes_per_byte", "+= 0")),),
+    ),
+    Mutant(
+        "link_filled_without_limit",
+        "A leader sends as much as the follower's credit allows, however narrow the link is.",
+        "Writes and pings wait behind all of it.",
+        (LIVENESS,),
+        (rewrite(LeaderSession, "_can_send", (" and not self._in_flight.is_full", "")),),
+    ),
+    Mutant(
+        "joined_replica_removed_at_once",
+        "A follower that joins the ISR at the high watermark gets no time to reach the log end.",
+        "Beside a busy producer, it leaves the ISR again at once.",
+        (LIVENESS,),
+        (rewrite(LeaderState, "_maybe_expand", ("follower.last_caught_up_ms = now_ms", "pass")),),
     ),
 )

@@ -11,6 +11,7 @@ from klamm.cluster.broker import Endpoint
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
+from klamm.transport.channels import WINDOW_BYTES
 
 if TYPE_CHECKING:
     from simulator.worlds.replicas import ReplicaWorld
@@ -132,6 +133,8 @@ class _ServerEnd:
 
 class SimulatedTransport:
     """Opens streams from one broker. An endpoint's port is the broker's id."""
+
+    window_bytes = WINDOW_BYTES
 
     def __init__(self, cluster: ReplicaWorld, broker_id: BrokerId) -> None:
         self._cluster = cluster

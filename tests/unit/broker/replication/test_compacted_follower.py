@@ -340,4 +340,4 @@ def copy(
         meanwhile()
         if bytes_max is not None and follower.log.size_bytes >= bytes_max:
             return
-        answering.receive(asking.request(BrokerEpoch(1), received.ask))
+        answering.receive(asking.request(BrokerEpoch(1), received.ask, received.credit_bytes))

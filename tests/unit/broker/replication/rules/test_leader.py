@@ -460,3 +460,31 @@ def test_nothing_is_expected_of_a_follower_whose_broker_is_gone() -> None:
     leader.active.pop(BrokerId(3))
     leader.appended(110)
     assert not leader.state.settled, "the other has to fetch"
+
+
+@pytest.mark.mutant("joined_replica_removed_at_once")
+def test_a_follower_that_joins_below_the_log_end_gets_the_whole_lag_time() -> None:
+    """With a busy producer on a full link, the high watermark is several fetches behind the log end."""
+    leader = Leader(isr=(1, 2))
+    leader.appended(500)
+    leader.fetched(3, 90)
+    leader.fetched(3, 100)
+    leader.response(ErrorCode.NONE, (1, 2, 3))
+    leader.fetched(2, 500)
+    leader.tick(LAG_MS)
+    assert leader.state.isr.pending is None
+    leader.tick(1)
+    leader.response(ErrorCode.NONE, (1, 2), partition_epoch=9)
+    assert leader.committed == {1, 2}
+
+
+def test_writes_await_a_follower_that_is_in_sync_or_has_caught_up() -> None:
+    leader = Leader(isr=(1, 2))
+    assert leader.state.is_awaited(BrokerId(2), leader.now + 2 * LAG_MS)
+    leader.fetched(3, 50)
+    assert not leader.state.is_awaited(BrokerId(3), leader.now)
+    del leader.active[BrokerId(3)]  # it is still fenced, so it cannot join yet
+    leader.fetched(3, 100)
+    leader.appended(110)
+    assert leader.state.is_awaited(BrokerId(3), leader.now + LAG_MS)
+    assert not leader.state.is_awaited(BrokerId(3), leader.now + LAG_MS + 1)

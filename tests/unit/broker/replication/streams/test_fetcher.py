@@ -17,6 +17,7 @@ from klamm.cluster.broker import Endpoint
 from klamm.proto.errors import NetworkError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
+from klamm.transport.channels import WINDOW_BYTES
 
 SECONDS_MAX = 10
 
@@ -64,11 +65,13 @@ def replica(number: int) -> Any:
     )
 
 
-def fetcher_of(stream: Stream, lost_leaders: LostLeaders | None = None) -> ReplicaFetcher:
+def fetcher_of(
+    stream: Stream, lost_leaders: LostLeaders | None = None, window_bytes: int = WINDOW_BYTES
+) -> ReplicaFetcher:
     def fail(error: Exception) -> None:
         raise error
 
-    transport: Any = SimpleNamespace(open=lambda _: stream)
+    transport: Any = SimpleNamespace(open=lambda _: stream, window_bytes=window_bytes)
     return ReplicaFetcher(
         broker_id=BrokerId(2),
         leader_id=BrokerId(1),
@@ -102,14 +105,16 @@ def test_thousands_of_partitions_are_asked_for_in_several_messages() -> None:
     asyncio.run(main())
 
 
-def test_a_stream_of_nothing_begins_with_its_credit() -> None:
+@pytest.mark.parametrize(("window_bytes", "credit_bytes"), [(WINDOW_BYTES, CREDIT_BYTES), (16 << 20, 32 << 20)])
+def test_a_stream_of_nothing_begins_with_its_credit(window_bytes: int, credit_bytes: int) -> None:
     async def main() -> None:
         stream = Stream()
-        fetcher = fetcher_of(stream)
+        fetcher = fetcher_of(stream, window_bytes=window_bytes)
         fetcher.start()
         async with asyncio.timeout(SECONDS_MAX):
             await stream.changed.wait()
-        assert [(len(each.positions), each.credit_bytes) for each in stream.requests] == [(0, CREDIT_BYTES)]
+        [request] = stream.requests
+        assert (len(request.positions), request.credit_bytes, request.window_bytes) == (0, credit_bytes, window_bytes)
         await fetcher.stop()
 
     asyncio.run(main())

@@ -17,6 +17,7 @@ class Loaded(SessionFixture):
 
     def __init__(self, count: int = 5, size: int = LARGE, round_trip_ms: int = 2) -> None:
         super().__init__(2)
+        self.prove_link_fast()
         self.partition = self.partitions[TOPIC_ID.bytes, 0]
         self.arm(at(0), at(0, 1))
         for _ in range(2):  # nobody has counted the batches of the first message
@@ -72,6 +73,7 @@ def test_other_loads_do_not_wait(load: dict[str, int]) -> None:
 
 def test_a_producer_with_one_request_in_flight_does_not_wait_for_its_other_partitions() -> None:
     leader = SessionFixture(6)
+    leader.prove_link_fast()
     for offset, count in enumerate((6, 6, 6, 1)):
         leader.host.clock.now_ms += 2
         leader.arm(*(at(offset, number, last_epoch=5 if offset else -1) for number in range(6)))

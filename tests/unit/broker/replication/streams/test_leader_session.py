@@ -141,6 +141,7 @@ def test_a_log_start_is_sent_sooner_because_deletions_wait_for_it() -> None:
 
 def test_credit_bounds_what_is_under_way() -> None:
     fixture = SessionFixture(partitions=40)
+    fixture.prove_link_fast()
     for number in range(40):
         fixture.append(number, size=100_000)
     fixture.arm(*(at(0, number) for number in range(40)), credit=1_500_000)
@@ -198,6 +199,7 @@ def test_a_follower_that_does_not_answer_for_one_partition_soon_gets_the_others(
 
 def test_large_messages_do_not_wait_for_answers() -> None:
     fixture = SessionFixture(partitions=2)
+    fixture.prove_link_fast()
     fixture.arm(at(0, 0), at(0, 1))
     for number in (0, 1):
         fixture.append(number, size=SMALL_BYTES)

@@ -11,6 +11,7 @@ import grpc.aio
 import pytest
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport
 from klamm.cluster.broker import Endpoint
+from klamm.cluster.memory_scale import MEMORY_SCALE
 from klamm.proto.errors import NetworkError
 from klamm.proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse
 from klamm.proto.replication_pb2_grpc import ReplicationServicer, add_ReplicationServicer_to_server
@@ -53,3 +54,14 @@ def test_every_call_after_the_end_is_a_network_error(code: grpc.StatusCode) -> N
             await server.stop(None)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("buffer_bytes", "memory_factor", "window_mib"),
+    [(-1, 1.0, 1), (102_400, 1.0, 1), (8 << 20, 1.0, 8), (1 << 30, 1.0, 64), (8 << 20, 1 / 16, 4), (8 << 20, 0.001, 1)],
+)
+def test_the_receive_buffer_raises_the_window_as_far_as_memory_allows(
+    buffer_bytes: int, memory_factor: float, window_mib: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(MEMORY_SCALE, "factor", memory_factor)
+    assert GrpcReplicaTransport(receive_buffer_bytes=buffer_bytes).window_bytes == window_mib << 20
