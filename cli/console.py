@@ -14,6 +14,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ..client.security import FILE_VARIABLE
+from ..cluster.process.keepalive import enable_keepalive
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.standing_cluster import exists
 from ..schemas.registry_client import RegistrySettings
@@ -166,13 +167,15 @@ def listen(host: str, port: int) -> socket.socket:
     :raises DeployError: another program listens there
     """
     try:
-        return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+        listening = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
             raise
         raise DeployError(
             f"port {port} is in use, perhaps by another console; choose another port with --port, such as --port 0"
         ) from None
+    enable_keepalive(listening)
+    return listening
 
 
 def _without_user() -> dict[str, Any]:

@@ -7,9 +7,13 @@ from __future__ import annotations
 
 import socket
 
+from .keepalive import enable_keepalive
+
 
 def hold_port(host: str, port: int) -> list[socket.socket]:
     """Binds a port at every address of the host, and does not listen. With port 0 the kernel chooses one.
+
+    The connections that the sockets accept later have TCP's keepalive.
 
     :raises OSError: another process listens there, the port is not allowed, or the host is not this machine's
     """
@@ -22,6 +26,7 @@ def hold_port(host: str, port: int) -> list[socket.socket]:
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
                 bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            enable_keepalive(bound)
             bound.bind((address[0], port, *address[2:]))
             port = bound.getsockname()[1]
     except OSError:

@@ -32,6 +32,9 @@ class ListeningSocket:
     def setsockopt(self, *_: Any) -> None:
         """Does nothing: there is no kernel."""
 
+    def getsockopt(self, *_: Any) -> int:
+        return 0
+
     def bind(self, address: tuple[str, int]) -> None:
         """Binds a port. :raises OSError: another process listens there."""
         self._port = address[1]
