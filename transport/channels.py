@@ -72,7 +72,8 @@ _PINGS: Final[Options] = (
     (_WINDOW_OPTION, WINDOW_BYTES),
     ("grpc.http2.max_frame_size", 128 * 1024),  # frames would stay at 16 KiB, which costs more processor time
 )
-_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000), *_PINGS)
+_PING_AFTER_MS: Final = 10_000
+_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", _PING_AFTER_MS), *_PINGS)
 
 CLIENT_OPTIONS: Final[Options] = (
     *_CHANNEL,
@@ -142,11 +143,16 @@ def _with_window(options: Options, window_bytes: int) -> Options:
     return tuple((dict(options) | {_WINDOW_OPTION: window_bytes}).items())
 
 
-def _timeouts(setup_timeout_ms: int) -> Options:
+def _timeouts(setup_timeout_ms: int, *, is_server: bool = False) -> Options:
     """Returns the options that depend on the round trip, for channels and servers. gRPC lets none of them grow."""
+    # When sent data stays unacknowledged for this long, the kernel drops the connection without telling the peer. A
+    # caller then connects again at once. But if a server did that in a short outage, a caller that only waits for data
+    # would not notice before its next ping. So a server waits as long as it would for a silent caller. Earlier
+    # pings would help too, but on a narrow link they end busy connections, because they get behind bursts more often.
+    unacknowledged_ms_max = setup_timeout_ms + (_PING_AFTER_MS if is_server else 0)
     return (
         ("grpc.min_reconnect_backoff_ms", setup_timeout_ms),  # despite its name, the time of one attempt to connect
-        ("grpc.keepalive_timeout_ms", setup_timeout_ms),  # also TCP's user timeout
+        ("grpc.keepalive_timeout_ms", unacknowledged_ms_max),  # gRPC makes this TCP's user timeout
         # The kernel of a suspended peer still acknowledges a ping. gRPC then waits for this long, by default a minute.
         ("grpc.http2.ping_timeout_ms", setup_timeout_ms),
         # gRPC's default is two minutes, in which each silent connection takes a file descriptor.
@@ -250,7 +256,7 @@ def broker_server(
         options["grpc.experimental.tcp_max_read_buffer_size"] = window_bytes
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*options.items(), *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
+        options=(*options.items(), *_timeouts(setup_timeout_ms, is_server=True), *limits, *_limit(connections_max)),
         maximum_concurrent_rpcs=CLIENT_CALLS_MAX,
     )
 
@@ -270,7 +276,7 @@ def controller_server(network: NodeNetwork = TCP, *, connections_max: int | None
 
 
 def _node_server(network: NodeNetwork, role: NodeRole, options: Options) -> grpc.aio.Server:
-    options = (*options, _REFUSES_COMPRESSION)
+    options = (*options, *_timeouts(network.setup_timeout_ms, is_server=True), _REFUSES_COMPRESSION)
     interceptors: tuple[grpc.aio.ServerInterceptor, ...] = ()
     if network.certificates is not None or role in network.protections:
         from .node_guard import NodeGuard
@@ -278,7 +284,7 @@ def _node_server(network: NodeNetwork, role: NodeRole, options: Options) -> grpc
         interceptors = (NodeGuard(network.cluster, network.protections.get(role)),)
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*options, *_timeouts(network.setup_timeout_ms), ("grpc.max_concurrent_streams", _NODE_STREAMS_MAX)),
+        options=(*options, ("grpc.max_concurrent_streams", _NODE_STREAMS_MAX)),
         maximum_concurrent_rpcs=NODE_CALLS_MAX,
     )
 
