@@ -143,7 +143,7 @@ def testing(job: Job) -> None:
 @job_in("areas")
 def tools(job: Job) -> None:
     """Our own campaigns, benchmarks and simulator, as programs."""
-    job.install("faketime", "ip")
+    job.install("faketime")
     job.tests()
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 import confluent_kafka
@@ -15,8 +15,11 @@ SDK: Final = "sdk"
 CONFLUENT: Final = "confluent-kafka"
 _POLL_SECONDS: Final = 0.2
 
-OnResult = Callable[[int | Exception], None]
-"""Takes the offset of an acknowledged record, or the error with which it has failed."""
+OnResult = Callable[[int | Exception | None], None]
+"""Takes the offset of an acknowledged record, or the error with which it has failed.
+
+librdkafka reports no offset if it has concluded from the acknowledgement of a later batch that this one is stored.
+"""
 
 
 class Record(NamedTuple):
@@ -42,10 +45,11 @@ class Clients(Protocol):
 
 
 class SdkClients:
-    def __init__(self, cluster: Cluster, topic: str, producer_settings: Mapping[str, Any]) -> None:
+    def __init__(self, cluster: Cluster, topic: str, changes: Mapping[str, Any]) -> None:
         self._topic = topic
-        self._producer = Producer(**cluster.sdk_settings(), **producer_settings)
-        self._consumer = Consumer(topic, **cluster.sdk_settings(), group_id=topic, auto_offset_reset="earliest")
+        settings = {**cluster.sdk_settings(), **changes}
+        self._producer = Producer(**settings)
+        self._consumer = Consumer(topic, **settings, group_id=topic, auto_offset_reset="earliest")
 
     def send(self, partition: int, value: bytes, on_result: OnResult) -> None:
         future = self._producer.send(self._topic, value, partition=partition)
@@ -65,10 +69,10 @@ class SdkClients:
 
 
 class ConfluentClients:
-    def __init__(self, cluster: Cluster, topic: str, producer_settings: Mapping[str, Any]) -> None:
-        settings = cluster.confluent_settings()
+    def __init__(self, cluster: Cluster, topic: str, changes: Mapping[str, Any]) -> None:
+        settings = {**cluster.confluent_settings(), **changes}
         self._topic = topic
-        self._producer = confluent_kafka.Producer({**settings, "enable.idempotence": True, **producer_settings})
+        self._producer = confluent_kafka.Producer({**settings, "enable.idempotence": True})
         self._consumer = confluent_kafka.Consumer({**settings, "group.id": topic, "auto.offset.reset": "earliest"})
         self._consumer.subscribe([topic])
 
@@ -101,23 +105,27 @@ LIBRARIES: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Client
 }
 
 
-def read_topic(cluster: Cluster, topic: str, partitions: int) -> list[Record]:
-    """Returns all committed records of a topic, as a new consumer reads them."""
+def read_topic(cluster: Cluster, topic: str, end_offsets: Sequence[int]) -> list[Record]:
+    """Returns all committed records of a topic, as a new consumer reads them.
+
+    :param end_offsets: how far each partition is known to reach. A broker that has just returned from a cut can
+        still take itself for the leader, and report an earlier end.
+    """
     settings = {**cluster.confluent_settings(), "group.id": "unused", "enable.auto.commit": False}
     consumer = confluent_kafka.Consumer({**settings, "enable.partition.eof": True, "fetch.wait.max.ms": 50})
-    unfinished = set(range(partitions))
+    unfinished = set(range(len(end_offsets)))
     records = []
     try:
         consumer.assign([confluent_kafka.TopicPartition(topic, partition, 0) for partition in unfinished])
         while unfinished:
             message = consumer.poll(WAIT_S)
-            assert message is not None, f"the partitions {unfinished} of {topic} cannot be read"
+            assert message is not None, f"the partitions {unfinished} of {topic} do not reach {end_offsets}"
             if message.error() is None:
                 records.append(Record(message.partition(), message.offset(), message.value()))
-            elif message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
-                unfinished.discard(message.partition())
-            else:
+            elif message.error().code() != confluent_kafka.KafkaError._PARTITION_EOF:
                 raise confluent_kafka.KafkaException(message.error())
+            elif message.offset() >= end_offsets[message.partition()]:
+                unfinished.discard(message.partition())
     finally:
         consumer.close()
     return records

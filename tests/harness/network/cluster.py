@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.network.lab import Lab
-from harness.network.observer import Partition, Quorum, View, ask_for_quorum, ask_for_view
+from harness.network.observer import Partition, Quorum, View, ask_for_quorum, ask_for_view, ask_to_reassign
 from harness.waiting import WAIT_S, wait_for
 from klamm.transport.node_identity import NodeName, NodeRole
 from klamm.transport.tls.authority import CertificateAuthority
@@ -173,6 +173,10 @@ class Cluster:
         running = self._processes.keys() & self.brokers
         wait_for(lambda: all(len(self.partitions(topic, broker)) == len(replicas) for broker in running))
         return len(replicas)
+
+    def reassign(self, topic: str, replicas: Sequence[Sequence[int]]) -> None:
+        """Begins to move each partition of a topic to these brokers."""
+        ask_to_reassign((self.lab.address(self.brokers[0]), _OBSERVER_PORT), topic, replicas)
 
     # --- questions, which no fault affects -----------------------------------------------------------------------
 

@@ -39,6 +39,8 @@ OBSERVER: Final = 101
 Hosts = int | Iterable[int]
 
 _TESTS: Final = Path(__file__).parents[2]
+_RELAY: Final = "from harness.network.relay import main; main()"
+"""With `-m`, the classes that the relay sends through its pipe would belong to another module."""
 _DEVICE: Final = "eth0"
 _DEVICE_QUEUE_PACKETS: Final = 20_000
 _CLONE_NEWNET: Final = 0x40000000
@@ -217,7 +219,7 @@ class Lab:
         with relays_end:
             self.start(
                 CLIENT,
-                [sys.executable, "-S", "-m", "harness.network.relay", str(relays_end.fileno())],
+                [sys.executable, "-S", "-c", _RELAY, str(relays_end.fileno())],
                 cwd=_TESTS,
                 pass_fds=[relays_end.fileno(), *self._devices.values()],
                 start_new_session=True,  # after Ctrl-C, the links must work until their users have cleaned up

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import io
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.network.lab import OBSERVER
 from harness.network.packets import address
+from harness.waiting import WAIT_S
+from kio.schema.alter_partition_reassignments.v0 import request as move_request
+from kio.schema.alter_partition_reassignments.v0.response import AlterPartitionReassignmentsResponse
 from kio.schema.describe_quorum.v0 import request as quorum_request
 from kio.schema.describe_quorum.v0.response import DescribeQuorumResponse
 from kio.schema.metadata.v12.request import MetadataRequest
@@ -76,7 +79,20 @@ def ask_for_quorum(broker: tuple[str, int]) -> Quorum | None:
     return None if state.error_code or state.leader_id < 0 else Quorum(state.leader_id, state.leader_epoch)
 
 
-def _ask(broker: tuple[str, int], request: Any, response_type: Any) -> Any:
+def ask_to_reassign(broker: tuple[str, int], topic: str, replicas: Sequence[Sequence[int]]) -> None:
+    """Asks the broker at this address and port to move each partition of a topic to these replicas."""
+    partitions = tuple(
+        move_request.ReassignablePartition(partition_index=index, replicas=tuple(brokers))
+        for index, brokers in enumerate(replicas)
+    )
+    topics = (move_request.ReassignableTopic(name=topic, partitions=partitions),)
+    request = move_request.AlterPartitionReassignmentsRequest(topics=topics)
+    response = _ask(broker, request, AlterPartitionReassignmentsResponse, WAIT_S)
+    assert response is not None and not response.error_code, response
+    assert not any(partition.error_code for partition in response.responses[0].partitions), response
+
+
+def _ask(broker: tuple[str, int], request: Any, response_type: Any, timeout_s: float = _RESPONSE_SECONDS_MAX) -> Any:
     header = request.__header_schema__(
         request_api_key=request.__api_key__,
         request_api_version=request.__version__,
@@ -88,7 +104,7 @@ def _ask(broker: tuple[str, int], request: Any, response_type: Any) -> Any:
         entity_writer(type(part))(frame, part)
     try:
         with (
-            socket.create_connection(broker, _RESPONSE_SECONDS_MAX, (address(OBSERVER), 0)) as connection,
+            socket.create_connection(broker, timeout_s, (address(OBSERVER), 0)) as connection,
             connection.makefile("rb") as stream,
         ):
             connection.sendall(frame.tell().to_bytes(_LENGTH_BYTES) + frame.getvalue())

@@ -194,7 +194,8 @@ class Relay:
                 self._carry(packets.dns_response(packet, self._addresses_by_name), now)
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """Serves the lab at the pipe whose file descriptor is the program's argument."""
     with suppress(PermissionError):
         os.nice(-5)  # on a busy machine, a relay that waits for a core would add delays of its own
     with suppress(EOFError):

@@ -30,6 +30,7 @@ class _Write:
     acknowledged_at: float = math.inf
     read_at: float = math.inf
     offset: int | None = None
+    read_offset: int | None = None
     error: Exception | None = None
 
     @property
@@ -55,20 +56,20 @@ class Traffic:
         topic: str | None = None,
         replicas: Sequence[Sequence[int]] | None = None,
         size: int = 100,
-        producer_settings: Mapping[str, Any] | None = None,
+        settings: Mapping[str, Any] | None = None,
     ) -> None:
         """Returns when the first records have been read.
 
         :param topic: the name of the topic and of the group. By default, it is that of the library.
         :param replicas: like those of `Cluster.create_topic`.
         :param size: the bytes of each record.
-        :param producer_settings: settings that differ from the defaults, under the library's own names.
+        :param settings: settings for both clients that differ from the defaults, under the library's own names.
         """
         self.topic = topic or library
         self._cluster = cluster
         self._size = size
-        self._partitions = cluster.create_topic(self.topic, replicas)
-        self._clients = LIBRARIES[library](cluster, self.topic, producer_settings or {})
+        self.partitions = cluster.create_topic(self.topic, replicas)
+        self._clients = LIBRARIES[library](cluster, self.topic, settings or {})
         self._writes: list[_Write] = []  # a record's value is its index in this list
         self._read: list[Record] = []
         self._stop_sending = threading.Event()
@@ -98,7 +99,7 @@ class Traffic:
         """Returns True if each partition has this many acknowledged and read records that were sent after `since`."""
         self._raise_failures()
         done = [write.partition for write in self._writes if write.sent_at >= since and write.is_done]
-        return all(done.count(partition) >= records for partition in range(self._partitions))
+        return all(done.count(partition) >= records for partition in range(self.partitions))
 
     def wait_for_progress(self, records: int = 1, *, timeout_s: float = WAIT_S) -> None:
         """Waits until this many new records have been acknowledged and read in every partition."""
@@ -110,8 +111,27 @@ class Traffic:
         writes = [write for write in self._writes if write.sent_at >= since]
         now = time.monotonic()
         return Waits(
-            max(min(write.acknowledged_at, now) - write.sent_at for write in writes),
-            max(min(write.read_at, now) - write.sent_at for write in writes),
+            max((min(write.acknowledged_at, now) - write.sent_at for write in writes), default=0),
+            max((min(write.read_at, now) - write.sent_at for write in writes), default=0),
+        )
+
+    def oldest_waits(self) -> Waits:
+        """Returns the ages of the oldest record that is not acknowledged yet, and of the oldest that is not read."""
+        now = time.monotonic()
+        return Waits(
+            now - next((write.sent_at for write in self._writes if write.acknowledged_at == math.inf), now),
+            now - next((write.sent_at for write in self._writes if write.read_at == math.inf), now),
+        )
+
+    def acknowledged(self) -> list[Record]:
+        """Returns the acknowledged records by partition, and within each in the order of sending.
+
+        A record whose acknowledgement had no offset has that at which it was first read.
+        """
+        return by_partition(
+            Record(write.partition, write.read_offset if write.offset is None else write.offset, write.value)
+            for write in self._writes
+            if write.acknowledged_at < math.inf
         )
 
     def check(self) -> None:
@@ -124,11 +144,12 @@ class Traffic:
         wait_for(self._is_drained)
         self._stop.set()
         self._threads.shutdown()
-        acknowledged = _by_partition(Record(write.partition, write.offset, write.value) for write in self._writes)
+        acknowledged = self.acknowledged()
         assert acknowledged == sorted(acknowledged), "the offsets are not in the order of sending"
-        _assert_same(acknowledged, _by_partition(dict.fromkeys(self._read)), "the group")
-        stored = read_topic(self._cluster, self.topic, self._partitions)
-        _assert_same(acknowledged, _by_partition(stored), "a new consumer")
+        _assert_same(acknowledged, by_partition(dict.fromkeys(self._read)), "the group")
+        end_offsets = {record.partition: record.offset + 1 for record in acknowledged}
+        stored = read_topic(self._cluster, self.topic, list(end_offsets.values()))
+        _assert_same(acknowledged, by_partition(stored), "a new consumer")
 
     def _is_drained(self) -> bool:
         self._raise_failures()
@@ -144,7 +165,7 @@ class Traffic:
 
     def _keep_writing(self) -> None:
         while not (self._stop.is_set() or self._stop_sending.is_set()):
-            for partition in range(self._partitions):
+            for partition in range(self.partitions):
                 write = _Write(partition, b"%-*d" % (self._size, len(self._writes)), time.monotonic())
                 self._writes.append(write)
                 self._clients.send(partition, write.value, partial(_note_result, write))
@@ -158,10 +179,12 @@ class Traffic:
             for record in self._clients.poll():
                 self._read.append(record)
                 write = self._writes[int(record.value)]
-                write.read_at = min(write.read_at, time.monotonic())
+                if write.read_offset is None:
+                    write.read_offset = record.offset
+                    write.read_at = time.monotonic()
 
 
-def _note_result(write: _Write, result: int | Exception) -> None:
+def _note_result(write: _Write, result: int | Exception | None) -> None:
     if isinstance(result, Exception):
         write.error = result
     else:
@@ -169,8 +192,8 @@ def _note_result(write: _Write, result: int | Exception) -> None:
         write.acknowledged_at = time.monotonic()
 
 
-def _by_partition(records: Iterable[Record]) -> list[Record]:
-    """The records of each partition keep their order."""
+def by_partition(records: Iterable[Record]) -> list[Record]:
+    """Sorts records by their partition. Those of one partition keep their order."""
     return sorted(records, key=lambda record: record.partition)
 
 

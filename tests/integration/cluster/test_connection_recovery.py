@@ -14,8 +14,6 @@ import grpc.aio
 import pytest
 from harness.own_network import ran_in_own_network
 from harness.relay import Relay
-from klamm.client import Consumer, Producer
-from klamm.deploy.local import LocalCluster
 from klamm.transport import channels
 
 NewChannel = Callable[[str], grpc.aio.Channel]
@@ -94,20 +92,6 @@ def test_pings_end_a_silent_connection_but_not_a_slow_one() -> None:
                 checks.create_task(check_that_a_large_message_crosses_a_slow_link(new_channel, new_server))
 
     asyncio.run(main())
-
-
-def test_large_records_cross_a_link_of_one_megabit(request: pytest.FixtureRequest) -> None:
-    if ran_in_own_network(request):
-        return
-    values = [os.urandom(1_000_000) for _ in range(3)]
-    with LocalCluster(brokers=1, controllers=1, spare=False) as cluster:
-        subprocess.run("tc qdisc add dev lo root tbf rate 1mbit burst 16k latency 1s", shell=True, check=True)
-        with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-            for value in values:
-                producer.send("large", value, partition=0)
-        with Consumer("large", bootstrap_servers=cluster.bootstrap_servers, auto_offset_reset="earliest") as consumer:
-            records = iter(consumer)
-            assert [next(records).value for _ in values] == values
 
 
 async def count_failures(channel: grpc.aio.Channel, attempts: int) -> int:
