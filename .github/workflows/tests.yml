@@ -69,9 +69,6 @@ jobs:
       - name: Install micromamba, with which jobs get S3 servers, Helm and actionlint
         run: |
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
-      # Docker makes the kernel drop forwarded packets, which can include those on the bridge of `make chaos`.
-      - name: Let network namespaces reach each other
-        run: sudo iptables --policy FORWARD ACCEPT
       - name: Start a Kubernetes that has the image
         if: matrix.job == 'kubernetes'
         env:

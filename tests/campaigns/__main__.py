@@ -9,15 +9,20 @@ from __future__ import annotations
 import argparse
 import logging
 import math
+import os
 import shutil
 import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from random import Random, SystemRandom
 from typing import Any, Final
 
+from contract.kafka_tools import KafkaTools, NoKafkaToolsError
+from harness.network.lab import lab_obstacle
+from harness.own_network import in_own_network, is_in_own_network
 from harness.s3_servers import SERVERS
 from klamm.proto.build_info import BUILD
 
@@ -50,6 +55,8 @@ def main(argv: list[str]) -> int:
     """Returns the exit code."""
     arguments = _parse(argv)
     campaign = CAMPAIGNS[arguments.campaign]
+    if campaign.cluster.own_hosts and not arguments.loopback and not is_in_own_network():
+        _restart_in_own_network()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # clean up as after Ctrl-C
     if campaign.rounds_per_cluster and (arguments.rounds or 0) > campaign.rounds_per_cluster:
         return _run_on_several_clusters(argv, arguments, campaign.rounds_per_cluster)
@@ -73,6 +80,17 @@ def main(argv: list[str]) -> int:
         shutil.rmtree(folder)
     print(f"{name} FAILED with {len(report.problems)} problems" if report.problems else f"{name} passed")
     return 1 if report.problems else 0
+
+
+def _restart_in_own_network() -> None:
+    """Replaces this process with one that can create a lab. Returns only if the machine does not allow that."""
+    if reason := lab_obstacle():
+        print(f"NOT TESTED: the test network: {reason}", flush=True)
+        return
+    with suppress(NoKafkaToolsError):  # the workload reports this
+        KafkaTools()  # the jars cannot be downloaded from that network
+    command = in_own_network([sys.executable, *sys.orig_argv[1:]])
+    os.execvp(command[0], command)
 
 
 def _run_on_several_clusters(argv: list[str], arguments: argparse.Namespace, rounds_per_cluster: int) -> int:

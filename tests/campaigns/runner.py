@@ -22,7 +22,7 @@ from klamm.deploy.machine.errors import WaitTimeoutError
 
 from campaigns.cluster.cluster import Cluster, ClusterSettings
 from campaigns.cluster.guard import guarded
-from campaigns.cluster.network import make_network
+from campaigns.cluster.hosts import Network
 from campaigns.faults.injector import Injector, Testbed, describe_error
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime, Overlapping
@@ -63,11 +63,9 @@ def run(campaign: Campaign[W], options: Options) -> Report:
     report, token = Report(), uuid.uuid4().hex
     with ExitStack() as exits:
         exits.enter_context(guarded(token, options.folder))
-        network, description = make_network(
-            campaign.cluster.hosts, loopback=options.loopback or not campaign.cluster.own_hosts
-        )
+        network = Network(campaign.cluster.hosts, loopback=options.loopback or not campaign.cluster.own_hosts)
         exits.callback(network.close)
-        say(f"network: {description}")
+        say("network: a host for each node" if network.has_links else "network: loopback")
         cluster = Cluster(
             options.folder / "nodes", campaign.cluster, network, token=token, secure=options.secure, s3=options.s3
         )

@@ -1,4 +1,4 @@
-"""The faults of the chaos campaign. Those of links, disks and clocks need root, iproute2 and libfaketime."""
+"""The faults of the chaos campaign. Those of links, disks and clocks need the test network and libfaketime."""
 
 from __future__ import annotations
 

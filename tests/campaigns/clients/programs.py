@@ -18,7 +18,7 @@ from campaigns.clients.journal import read_journal
 from campaigns.clients.program import LIBRARIES, ProgramSettings
 from campaigns.clients.worker import PROCESSES_PER_WORKER
 from campaigns.cluster.cluster import CLIENT_HOST
-from campaigns.cluster.network import Network, python_on
+from campaigns.cluster.hosts import Network, python_on
 from campaigns.history.history import Operation
 
 _START_SECONDS_MAX: Final = 60.0

@@ -42,7 +42,7 @@ class ClockShift:
         """The command that runs `command` with the node's clock."""
         if self._library is None:
             return list(command)
-        # `env` can come first, because a wrong clock does not affect `ip netns exec`.
+        # `env` can come first, because a wrong clock does not affect `nsenter`.
         return ["env", *(f"{key}={value}" for key, value in self._environment(node).items()), *command]
 
     def _environment(self, node: str) -> Mapping[str, str]:

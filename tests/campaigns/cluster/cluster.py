@@ -40,8 +40,8 @@ from campaigns.cluster.certificates import Certificates, HostedNode, SecureLayou
 from campaigns.cluster.clock_shift import ClockShift
 from campaigns.cluster.disk import SmallDisk
 from campaigns.cluster.guard import PYTHON_PATH
+from campaigns.cluster.hosts import Network, python_on
 from campaigns.cluster.login_observer import LoginObserver
-from campaigns.cluster.network import Network, python_on
 
 BROKERS: Final = 3
 MIN_ISR: Final = 2
@@ -332,7 +332,7 @@ class Cluster:
         host = self.network.address(name)
 
         def port(usual: int) -> int:
-            if self.network.can_cut:  # all ports are free on a host of its own
+            if self.network.has_links:  # all ports are free on a host of its own
                 return usual
             reservation = PortReservation(host)
             self._exits.callback(reservation.close)

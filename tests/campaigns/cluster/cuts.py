@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from campaigns.cluster.network import Route
+from campaigns.cluster.hosts import Route
 
 
 def both_directions(some: Iterable[str], others: Iterable[str]) -> frozenset[Route]:

@@ -1,7 +1,7 @@
 """A separate process that cleans up after a campaign, even if the campaign is killed.
 
 It waits until its standard input is closed or the campaign has ended. Then it kills every process that has the
-campaign's token in its environment, and removes the namespaces, the bridge and the disks that are left.
+campaign's token in its environment, and removes the disks that are left.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from typing import Final
 from klamm.deploy.machine.reaper import process_start_time, processes_with_token, signal_process
 
 from campaigns.cluster.disk import unmount_leftovers
-from campaigns.cluster.network import owners_of_leftovers, remove_links_and_namespaces
 
 PYTHON_PATH: Final = os.pathsep.join(
     map(
@@ -63,16 +62,14 @@ def guarded(token: str, folder: Path) -> Iterator[None]:
         (folder / TOKEN_FILE).unlink()
 
 
-def sweep(owner: int, token: str | None, folder: Path) -> None:
-    """Removes what the campaign with this pid has created. :raises ShellCommandError: something cannot be removed"""
+def sweep(token: str, folder: Path) -> None:
+    """Removes what the campaign with this token has created. :raises ShellCommandError: a disk cannot be removed"""
     deadline = time.monotonic() + _KILL_SECONDS_MAX
-    while token is not None and (alive := processes_with_token(token)) and time.monotonic() < deadline:
+    while (alive := processes_with_token(token)) and time.monotonic() < deadline:
         for pid, start_time in alive:
             signal_process(pid, start_time, signal.SIGKILL)
         time.sleep(_POLL_SECONDS)
     unmount_leftovers(folder)
-    if owner in owners_of_leftovers():
-        remove_links_and_namespaces(owner)
 
 
 def sweep_dead_campaigns(parent: Path) -> list[str]:
@@ -86,12 +83,10 @@ def sweep_dead_campaigns(parent: Path) -> list[str]:
         if (match := re.match(rf"{FOLDER_PREFIX}(\d+)", folder.name)) and (folder / TOKEN_FILE).exists()
     }
     swept = []
-    for owner in sorted(owners_of_leftovers() | set(folders)):
+    for owner, folder in folders.items():
         if process_start_time(owner) is not None:
             continue  # it still runs, or its pid was reused, in which case a later campaign sweeps
-        folder = folders.get(owner, parent / f"{FOLDER_PREFIX}{owner}")
-        token_file = folder / TOKEN_FILE
-        sweep(owner, token_file.read_text(encoding="ascii") if token_file.exists() else None, folder)
+        sweep((folder / TOKEN_FILE).read_text(encoding="ascii"), folder)
         shutil.rmtree(folder, ignore_errors=True)
         swept.append(f"removed what the campaign of process {owner} had left")
     return swept
@@ -106,7 +101,7 @@ def main() -> int:
     poll.register(0, select.POLLIN | select.POLLHUP)
     while process_start_time(owner) == start_time and not poll.poll(1000):
         continue
-    sweep(owner, token, folder)
+    sweep(token, folder)
     return 0
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from campaigns.cluster.cuts import both_directions, halves, inbound_cut, isolation, majority_ring, outbound_cut, union
-from campaigns.cluster.network import Route
+from campaigns.cluster.hosts import Route
 
 HOSTS = ["a", "b", "c", "d", "e", "f", "g"]
 

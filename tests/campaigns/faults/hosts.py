@@ -9,13 +9,14 @@ from klamm.deploy.machine.layout import BROKER
 
 from campaigns.cluster.cluster import CLIENT_HOST, Cluster
 from campaigns.cluster.cuts import both_directions, halves, inbound_cut, isolation, majority_ring, outbound_cut
-from campaigns.cluster.network import Route
+from campaigns.cluster.hosts import Route
 from campaigns.faults.injector import Injection
 from campaigns.faults.nodes import a_led_partition
 from campaigns.faults.plan import FaultKind
 
 _CLOCK_SHIFTS_S: Final = (-3600, -120, -30, -5, 5, 30, 120, 3600)
 _FREE_BYTES_MAX: Final = 300_000
+_LINK_SPEEDS_MBIT: Final = (1, 2, 10, 1000)
 
 
 def _isolate_node(fault: Injection[Any]) -> None:
@@ -74,13 +75,15 @@ def _cut(fault: Injection[Any], target: str, detail: str, routes: frozenset[Rout
 
 
 def _slow_link(fault: Injection[Any]) -> None:
-    node, network = fault.random.choice(fault.cluster.member_specs).name, fault.cluster.network
+    node = fault.random.choice(fault.cluster.member_specs).name
+    severity = fault.random.random()
+    delay_ms = int(20 + 280 * severity)
+    loss = 0.03 * severity
+    mbit = fault.random.choice(_LINK_SPEEDS_MBIT)
     with fault.testbed.exclusive(f"the link of {node}"):
-        fault.begin(node, network.slow_down(node, fault.random.random()))
-        try:
+        fault.begin(node, f"{mbit} Mbit/s, {delay_ms} ms of delay, {loss:.1%} lost")
+        with fault.cluster.network.slow_down(node, delay_ms=delay_ms, loss=loss, mbit=mbit):
             fault.wait()
-        finally:
-            network.speed_up(node)
 
 
 def _fill_disk(fault: Injection[Any]) -> None:
@@ -113,8 +116,7 @@ def _needs(condition: Callable[[Cluster], object], reason: str) -> Callable[[Clu
     return lambda cluster: None if condition(cluster) else reason
 
 
-_LINKS: Final = _needs(lambda cluster: cluster.network.can_cut, "there are no links to cut")
-_QUEUEING: Final = _needs(lambda cluster: cluster.network.slow_link, "links cannot be slowed down here")
+_LINKS: Final = _needs(lambda cluster: cluster.network.has_links, "there are no links on loopback")
 _TMPFS: Final = _needs(lambda cluster: all(disk.can_fill for disk in cluster.disks.values()), "cannot mount a tmpfs")
 _FAKETIME: Final = _needs(
     lambda cluster: cluster.clocks and cluster.clocks.can_shift, "libfaketime is missing, or fails with this Python"
@@ -127,7 +129,7 @@ HOST_FAULTS: Final = (
     FaultKind("cut-into-ring", _cut_into_ring, (3.0, 15.0), obstacle=_LINKS),
     FaultKind("cut-leader-from-controllers", _cut_leader_from_controllers, (3.0, 15.0), weight=2, obstacle=_LINKS),
     FaultKind("cut-leader-from-followers", _cut_leader_from_followers, (3.0, 15.0), obstacle=_LINKS),
-    FaultKind("slow-link", _slow_link, (4.0, 15.0), obstacle=_QUEUEING),
+    FaultKind("slow-link", _slow_link, (4.0, 15.0), obstacle=_LINKS),
     FaultKind("fill-disk", _fill_disk, (4.0, 15.0), obstacle=_TMPFS),
     FaultKind("move-clock", _move_clock, (3.0, 15.0), obstacle=_FAKETIME),
 )

@@ -20,7 +20,7 @@ from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.layout import NodeSpec
 
 from campaigns.cluster.cuts import union
-from campaigns.cluster.network import Route
+from campaigns.cluster.hosts import Route
 from campaigns.faults.plan import PlannedFault
 from campaigns.history.history import Fault
 from campaigns.workload import W, say

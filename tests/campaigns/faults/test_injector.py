@@ -15,7 +15,7 @@ from harness.waiting import wait_for
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.layout import NodeSpec
 
-from campaigns.cluster.network import Route
+from campaigns.cluster.hosts import Route
 from campaigns.faults.injector import Injection, Injector, Skipped, Testbed
 from campaigns.faults.plan import FaultKind, PlannedFault
 from campaigns.faults.schedules import FAULTS_AT_ONCE_MAX, OneAtATime, Overlapping

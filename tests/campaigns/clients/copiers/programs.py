@@ -22,7 +22,7 @@ from campaigns.clients.copiers.topics import INPUT, OUTPUT, OUTPUT_PARTITIONS
 from campaigns.clients.program import CONFLUENT, KLAMM
 from campaigns.clients.programs import CommonSettings
 from campaigns.cluster.cluster import CLIENT_HOST
-from campaigns.cluster.network import Network, python_on
+from campaigns.cluster.hosts import Network, python_on
 from campaigns.history.copying import COPIES, Transaction
 
 JAVA: Final = "java"
