@@ -126,6 +126,7 @@ nav:
           - operations/standby.md
           - operations/upgrades.md
           - operations/troubleshooting.md
+          - operations/network-faults.md
           - operations/containers.md
           - operations/kubernetes.md
           - operations/kubernetes-maintenance.md

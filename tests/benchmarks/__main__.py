@@ -83,16 +83,24 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
     if given.publish:
         if given.scale != 1 or given.settings:
             parser.error("--publish cannot be combined with --scale or --settings")
-        is_ordinary = keys == set(table.SETS["ordinary"])
-        if given.before and not is_ordinary:
-            parser.error("--publish can be combined with --before only for the rows 'ordinary'")
-        is_page = keys <= set(table.SETS["page"]) and given.kafka and given.build == COMPILED
-        is_whole_set = is_ordinary or keys == set(table.SETS["scaling"])
-        if not is_page and (given.kafka or not is_whole_set):
-            parser.error(
-                "--publish needs the rows 'ordinary' or 'scaling', or rows of 'page' with --kafka --build compiled"
-            )
+        _check_publishable(parser, given, keys)
     return given, rows
+
+
+def _check_publishable(parser: argparse.ArgumentParser, given: argparse.Namespace, keys: set[str]) -> None:
+    is_ordinary = keys == set(table.SETS["ordinary"])
+    is_network = keys == {"network"}
+    if given.before and not (is_ordinary or is_network):
+        parser.error("--publish can be combined with --before only for the rows 'ordinary' and 'network'")
+    if given.kafka:
+        has_page = is_network or (keys <= set(table.SETS["page"]) and given.build == COMPILED)
+    else:
+        has_page = is_ordinary or keys == set(table.SETS["scaling"])
+    if not has_page:
+        parser.error(
+            "--publish needs the rows 'ordinary' or 'scaling', the row 'network' with --kafka, "
+            "or rows of 'page' with --kafka --build compiled"
+        )
 
 
 def _parser() -> argparse.ArgumentParser:

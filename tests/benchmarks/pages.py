@@ -1,4 +1,4 @@
-"""Writes results into docs/internals/performance.md and docs/internals/costs.md, and draws their charts.
+"""Writes results into the pages on performance, costs and network faults, and draws their charts.
 
 Only the text between two marks is generated. The rest of each page is written by hand.
 """
@@ -11,15 +11,17 @@ from pathlib import Path
 from statistics import median, mode
 from typing import Final, NamedTuple
 
+from benchmarks import network_table
 from benchmarks.builds import COMPILED, FOLDER
 from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
-from benchmarks.results import KAFKA, KLAMM, RowResult, load, number, save, spread
+from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult, load, number, save, spread
 from benchmarks.rows import everyday, ordinary, scaling
 from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS
 from harness.repository import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "internals" / "performance.md"
 SCALING: Final = ROOT / "docs" / "internals" / "costs.md"
+NETWORK: Final = ROOT / "docs" / "operations" / "network-faults.md"
 PENDING: Final = ROOT / FOLDER / "results.json"
 """The results of earlier runs with `--publish`. They let the long comparison run in parts."""
 END_MARK: Final = "<!-- up to here -->"
@@ -120,6 +122,8 @@ def publish(results: Results) -> None:
             write_scaling(SCALING, results)
         elif results.keys() == set(SETS["ordinary"]):
             write_ordinary(PERFORMANCE, results)
+        elif results.keys() == {"network"}:
+            write_network(NETWORK, results["network"])
         else:
             write_performance(PERFORMANCE, load(PENDING))
     except IncompleteError as error:
@@ -227,6 +231,15 @@ def write_ordinary(page: Path, results: Results) -> None:
     first = results[ORDINARY[0].key]
     conditions = f"Medians of {_rounds(first.rounds)}, {_conditions(first)}."
     _replace(page, f"ordinary, {first.environment['build']}", [_table(head, lines), conditions])
+
+
+def write_network(page: Path, result: RowResult) -> None:
+    """Writes the table of faults. :raises IncompleteError: the row has failed on Klamm or on Apache Kafka."""
+    if errors := [error for error in result.errors if not error.startswith(BEFORE)]:
+        raise IncompleteError(f"the row has failed: {errors[0]}")
+    versions = [f"{name} {result.environment[name]}" for name in ("Apache Kafka", "confluent-kafka")]
+    conditions = f"Medians of {_rounds(result.rounds)}, {_conditions(result)}, {' and '.join(versions)}."
+    _replace(page, "faults", [_table(network_table.HEAD, network_table.lines(result)), conditions])
 
 
 def _refuse_failures(results: Results) -> None:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import itertools
 import shutil
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from benchmarks import pages, results
+from benchmarks import network_table, pages, results
 from benchmarks.__main__ import parse_arguments
+from benchmarks.network_faults import RATE, READ, SETUPS, TUNED, UNRECOVERED, WRITE
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult
 from benchmarks.rows import ordinary
 from benchmarks.table import SETS
+from harness.network.clients import CONFLUENT, SDK
 
 
 def test_samples_are_compared_within_their_round() -> None:
@@ -48,6 +51,24 @@ def test_a_row_that_is_measured_with_another_commit_says_so(page: Path) -> None:
     start = results.load(page.with_suffix(".json"))["start"]
     pages.write_performance(page, {"start": replace(start, environment={**start.environment, "Klamm": "newer"})})
     assert f"start a new cluster {pages.OTHER_VERSION}" in page.read_text()
+
+
+def test_the_table_of_network_faults_has_a_line_for_each_fault(tmp_path: Path) -> None:
+    faults = [fault for setup in SETUPS.values() for fault in setup.faults]
+    result = replace(results.load(pages.PERFORMANCE.with_suffix(".json"))["start"], figures={}, errors=["before: it"])
+    for fault, side in itertools.product(faults, (KLAMM, KAFKA)):
+        result.add(f"{fault}: {RATE}", "MB/s", side, 1)
+        for client, figure in itertools.product((SDK, CONFLUENT, TUNED), (WRITE, READ, RATE)):
+            result.add(f"{fault}: {client}, {figure}", "s", side, 45 if (side, client) == (KAFKA, CONFLUENT) else 3)
+    result.add(f"firewall: {CONFLUENT}, {WRITE}, {UNRECOVERED}", "times", KAFKA, 1)
+    page = Path(shutil.copy(pages.NETWORK, tmp_path))
+    pages.write_network(page, result)
+    lines = [line for line in page.read_text().splitlines() if line.count("|") == len(network_table.HEAD) + 1]
+    assert len(lines[2:]) == len(faults)
+    (firewall,) = (line for line in lines if ">45" in line)
+    assert firewall.endswith("| 3.0 / 3.0 s | 3.0 / 3.0 s | **>45** / 45 s | short timeouts: 3.0 / 3.0 s on Kafka |")
+    with pytest.raises(pages.IncompleteError):
+        pages.write_network(page, replace(result, errors=["kafka: it"]))
 
 
 def test_a_page_needs_all_rows_from_one_machine_and_build(page: Path) -> None:
