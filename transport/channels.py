@@ -21,6 +21,7 @@ import grpc.aio
 
 from ..proto.errors import ERROR_CODE_KEY
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
+from .known_addresses import KnownAddresses, known_addresses
 from .login_metadata import METADATA_BYTES_MAX
 from .node_identity import NodeRole
 from .node_network import SETUP_TIMEOUT_MS, TCP, NodeNetwork
@@ -50,6 +51,9 @@ _CHANNEL: Final[Options] = (
     # A restarted pod has a new address. By default, gRPC tries the old one for 30 seconds.
     ("grpc.dns_min_time_between_resolutions_ms", 500),
 )
+
+# By default, a call waits two minutes for the name servers. It must fail sooner if the next can use a known address.
+_LOOK_UP_TIMEOUT: Final = ("grpc.dns_ares_query_timeout", SETUP_TIMEOUT_MS)
 
 # A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds.
 _FAST_RECONNECT: Final[Options] = (("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 250))
@@ -83,6 +87,8 @@ CLIENT_OPTIONS: Final[Options] = (
     ("grpc.service_config_disable_resolution", 1),
 )
 _PEER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE)
+# Without its own pool, a new channel would share the connection that it is meant to replace.
+_CONTROLLER_OPTIONS: Final[Options] = (*_PEER_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
 _REPLICA_OPTIONS: Final[Options] = (
     *_CHANNEL,
     *_KEEPALIVE,
@@ -176,12 +182,12 @@ def client_channel(
 
 
 def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
-    return _to_node(address, network, NodeRole.CONTROLLER, _PEER_OPTIONS)
+    return _to_node(address, network, NodeRole.CONTROLLER, _CONTROLLER_OPTIONS)
 
 
 def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
     """Reads no file, and keeps the certificates that it was opened with."""
-    options = (*_PEER_OPTIONS, *_timeouts(network.setup_timeout_ms), ("grpc.use_local_subchannel_pool", 1))
+    options = (*_CONTROLLER_OPTIONS, *_timeouts(network.setup_timeout_ms))
     protection = network.protections.get(NodeRole.CONTROLLER)
     certificates = network.certificates if protection is None else protection.certificates
     if certificates is None:
@@ -212,23 +218,38 @@ def observer_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
 def _to_node(address: str, network: NodeNetwork, called: NodeRole, options: Options) -> grpc.aio.Channel:
     protection = network.protections.get(called)
     certificates = network.certificates if protection is None else protection.certificates
-    return _open(network.target(address), (*options, *_timeouts(network.setup_timeout_ms)), certificates, protection)
+    target = network.target(address)
+    addresses = known_addresses(_host_of(target)) if can_move(target) else None
+    return _open(target, (*options, *_timeouts(network.setup_timeout_ms)), certificates, protection, addresses)
 
 
 def _open(
-    target: str, options: Options, certificates: Certificates | None, protection: NodeProtection | None = None
+    target: str,
+    options: Options,
+    certificates: Certificates | None,
+    protection: NodeProtection | None = None,
+    addresses: KnownAddresses | None = None,
 ) -> grpc.aio.Channel:
-    def open_channel(stores: TlsStores | None) -> grpc.aio.Channel:
+    def open_channel(stores: TlsStores | None, fallback: str | None) -> grpc.aio.Channel:
+        own_options = (*options, _LOOK_UP_TIMEOUT) if addresses is not None and addresses.is_known else options
         if stores is None:
-            return grpc.aio.insecure_channel(target, options=options)
+            return grpc.aio.insecure_channel(fallback or target, options=own_options)
         from .tls.grpc_credentials import channel_credentials
 
         stores, token, name = (stores, None, None) if protection is None else protection.caller_side(target, stores)
-        return grpc.aio.secure_channel(target, channel_credentials(stores, token), options=_expecting(name, options))
+        if fallback is not None and name is None:
+            name = _host_of(target)
+        credentials = channel_credentials(stores, token)
+        return grpc.aio.secure_channel(fallback or target, credentials, options=_expecting(name, own_options))
 
     if certificates is None and not can_move(target):
-        return open_channel(None)
-    return RenewedChannel(target, certificates, open_channel, None if protection is None else protection.servers)
+        return open_channel(None, None)
+    servers = None if protection is None else protection.servers
+    return RenewedChannel(target, certificates, open_channel, servers, addresses)
+
+
+def _host_of(target: str) -> str:
+    return target.rpartition(":")[0]
 
 
 def _expecting(name: str | None, options: Options) -> Options:

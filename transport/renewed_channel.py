@@ -8,6 +8,7 @@ While a container restarts, its name does not exist. gRPC then looks it up less 
 minutes, and has no option for that. So a channel to a name is replaced when it has been failing for half a second.
 It is also replaced when it has lost its connection. gRPC looks the name up at that moment, and would try that address
 at the next call, however late. If a pod has moved in between, nothing answers there, and the call waits for seconds.
+While the name servers are down, a channel between nodes connects to the last known address (known_addresses.py).
 
 If the two sides refuse each other's certificates, the log says so: callers only see that nobody can be reached.
 """
@@ -28,6 +29,7 @@ from .background import start_task
 from .tls.certificates import Certificates, TlsStores
 
 if TYPE_CHECKING:
+    from .known_addresses import KnownAddresses
     from .tls.server_identities import ServerIdentities, ServerIdentity
 
 logger = logging.getLogger(__name__)
@@ -47,7 +49,8 @@ _SERVER_GONE: Final = (
 )
 """gRPC's words for a working connection that broke, or for a handshake that got no answer."""
 
-Open = Callable[[TlsStores | None], grpc.aio.Channel]
+Open = Callable[[TlsStores | None, str | None], grpc.aio.Channel]
+"""Opens a channel with these certificates. The second argument is a target to connect to in place of the name."""
 
 
 def can_move(target: str) -> bool:
@@ -70,9 +73,12 @@ def is_about_certificates(reason: str) -> bool:
 class _Connection:
     """A channel with the certificates of one time."""
 
-    def __init__(self, stores: TlsStores | None, server: ServerIdentity | None, channel: grpc.aio.Channel) -> None:
+    def __init__(
+        self, stores: TlsStores | None, server: ServerIdentity | None, fallback: str | None, channel: grpc.aio.Channel
+    ) -> None:
         self.stores = stores
         self.server = server
+        self.fallback = fallback  # the addresses to which it connects; None if gRPC looks the name up
         self.channel = channel
         self.calls = 0
         self.is_old = False
@@ -82,6 +88,9 @@ class _Connection:
     def is_disconnected(self) -> bool:
         """Returns whether it has lost its connection, and has not tried to connect since."""
         return self.was_used and self.channel.get_state() is grpc.ChannelConnectivity.IDLE
+
+    def is_ready(self) -> bool:
+        return self.channel.get_state() is grpc.ChannelConnectivity.READY
 
     def keeps_failing(self) -> bool:
         """Returns whether it has been unable to connect for a while. A first attempt may take as long as it needs."""
@@ -102,12 +111,15 @@ class RenewedChannel(grpc.aio.Channel):
         certificates: Certificates | None,
         open_channel: Open,
         servers: ServerIdentities | None = None,
+        addresses: KnownAddresses | None = None,
     ) -> None:
         """Creates the channel.
 
-        With `servers`, it also opens a new connection when the server has another certificate.
+        With `servers`, it also opens a new connection when the server has another certificate. With `addresses`, it
+        does not depend on the name servers.
         """
         self._servers = servers
+        self._addresses = addresses
         self._target = target
         self._can_move = can_move(target)
         self._next_log_s = 0.0
@@ -116,8 +128,16 @@ class RenewedChannel(grpc.aio.Channel):
         self._old: set[_Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_closed = False
-        stores = self._stores()
-        self._newest = _Connection(stores, self._server(), open_channel(stores))
+        self._newest = self._connect(self._stores(), self._server())
+
+    def _connect(self, stores: TlsStores | None, server: ServerIdentity | None) -> _Connection:
+        if self._addresses is not None:
+            self._addresses.look_up()
+        fallback = self._fallback()
+        return _Connection(stores, server, fallback, self._open(stores, fallback))
+
+    def _fallback(self) -> str | None:
+        return None if self._addresses is None else self._addresses.fallback(self._target.rpartition(":")[2])
 
     def _stores(self) -> TlsStores | None:
         return None if self._certificates is None else self._certificates.current
@@ -134,8 +154,9 @@ class RenewedChannel(grpc.aio.Channel):
         server = self._server()
         has_old_certificates = stores is not before.stores or server != before.server
         may_have_old_address = self._can_move and (before.is_disconnected() or before.keeps_failing())
-        if has_old_certificates or may_have_old_address:
-            self._newest = _Connection(stores, server, self._open(stores))
+        has_wrong_target = before.fallback != self._fallback() and not before.is_ready()
+        if has_old_certificates or may_have_old_address or has_wrong_target:
+            self._newest = self._connect(stores, server)
             before.is_old = True
             self._old.add(before)
             self._close_if_idle(before)

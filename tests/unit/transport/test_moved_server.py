@@ -27,7 +27,7 @@ def test_the_first_call_after_a_lost_connection_goes_to_the_new_address() -> Non
         new_server, new_port = await start_server(b"new")
         ports = iter([old_port, new_port])
 
-        def look_up_and_open(stores: object) -> grpc.aio.Channel:
+        def look_up_and_open(stores: object, fallback: object) -> grpc.aio.Channel:
             return grpc.aio.insecure_channel(f"127.0.0.1:{next(ports)}")
 
         async with asyncio.timeout(WAIT_S), RenewedChannel("pod:9192", None, look_up_and_open) as channel:
