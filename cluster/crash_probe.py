@@ -7,20 +7,41 @@ off or cut off does not answer at all. A firewall can give a wrong answer, so no
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from ..transport.node_network import NodeNetwork
 from .broker import Endpoint
 
 
-async def refuses_connections(network: NodeNetwork, endpoint: Endpoint) -> bool:
-    """Returns True if nobody listens at this address of a node. Sends no bytes; the caller limits the time."""
+async def refuses_connections(
+    network: NodeNetwork, endpoint: Endpoint, on_open: Callable[[], None] | None = None
+) -> bool:
+    """Returns True if nobody listens at this address of a node. Sends no bytes; the caller limits the time.
+
+    :param on_open: called if the connection is accepted, which is then kept until the other side ends it. A process
+        that is dying does so at once, and so does a proxy in front of a dead one.
+    """
     loop = asyncio.get_running_loop()
+    protocol = _Connection()
     try:
         if network.socket_dir is None:
-            transport, _ = await loop.create_connection(asyncio.Protocol, endpoint.host, endpoint.port)
+            transport, _ = await loop.create_connection(lambda: protocol, endpoint.host, endpoint.port)
         else:
-            transport, _ = await loop.create_unix_connection(asyncio.Protocol, str(network.socket_path(endpoint.port)))
+            transport, _ = await loop.create_unix_connection(lambda: protocol, str(network.socket_path(endpoint.port)))
     except (OSError, ValueError, OverflowError) as error:  # the latter two: a host or a port that cannot exist
         return isinstance(error, ConnectionRefusedError)
-    transport.close()
+    try:
+        if on_open is not None:
+            on_open()
+            await protocol.ended.wait()
+    finally:
+        transport.close()
     return False
+
+
+class _Connection(asyncio.Protocol):
+    def __init__(self) -> None:
+        self.ended = asyncio.Event()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.ended.set()

@@ -71,6 +71,10 @@ def _addresses_or_empty(addresses: tuple[Address, ...] | None) -> tuple[Address,
     return addresses or ()
 
 
+def _fallback_or_default(timeout_ms: int | None) -> int:
+    return timeout_ms or _RAFT.leader_fallback_timeout_ms
+
+
 @dataclass(frozen=True, slots=True)
 class QuorumConfig(RaftConfig):
     """Gives keys to those settings of Raft that a file can change.
@@ -100,9 +104,11 @@ class QuorumConfig(RaftConfig):
     )
     leader_fallback_timeout_ms: int = setting(
         "controller.quorum.leader.fallback.timeout.ms",
-        _RAFT.leader_fallback_timeout_ms,
+        None,
         parse_int(minimum=20, maximum=60_000),
-        "A leader that gets no response from a majority of the controllers for this long steps down.",
+        "A leader that gets no response from a majority of the controllers for this long steps down. Default: about "
+        "85 % of `controller.quorum.election.timeout.min.ms`, which makes 1100.",
+        convert=_fallback_or_default,
     )
     snapshot_entries_max: int = setting(
         "metadata.snapshot.entries.max",
@@ -165,7 +171,8 @@ class ControllerConfig:
         250,
         parse_int(minimum=0, maximum=3_600_000),
         "How long after its connection broke a broker is fenced, unless it reconnects first. If its port for other "
-        "nodes refuses connections too, it is fenced at once.",
+        "nodes refuses connections, it is fenced at once. If that port accepts one in time, the broker has the rest of "
+        "`broker.session.timeout.ms`.",
     )
     clock_skew_max_ms: int = setting(
         "clock.skew.max.ms",
@@ -330,7 +337,11 @@ def _listen_address(listeners: Mapping[str, Address] | None, voter: Address | No
 
 
 def _raft_config(values: ConfigValues) -> RaftConfig:
+    fallback_ms = values[key_of(QuorumConfig, "leader_fallback_timeout_ms")]
+    if fallback_ms is None:  # a leader steps down a little before the others can begin an election
+        election_ms = view(QuorumConfig, values).election_timeout_ms_min
+        fallback_ms = election_ms * _RAFT.leader_fallback_timeout_ms // _RAFT.election_timeout_ms_min
     try:
-        return build(QuorumConfig, values)
+        return build(QuorumConfig, values, leader_fallback_timeout_ms=fallback_ms)
     except ValueError as error:
         raise KafkaConfigurationError(f"timeouts of controller.quorum.*: {error}") from error

@@ -31,10 +31,11 @@ from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
+from .contacts import Contacts
 from .elections.unclean_recovery import UncleanRecovery
 from .first_start import ask, check_is_new
 from .first_users import encode_users, read_users
-from .hand_over import leave_during_maintenance
+from .hand_over import leave_during_maintenance, yield_to_better_standby
 from .history_check import RecoveryNotices
 from .leader_balance import keep_balanced
 from .metadata_log import MetadataLog
@@ -121,7 +122,8 @@ class ControllerServer:
             image=lambda: self._machine.image,
             voters=lambda: self.voters,
         )
-        self._transport = GrpcRaftTransport(network=config.network, clocks=clocks)
+        self._contacts = self._track_contacts()
+        self._transport = GrpcRaftTransport(network=config.network, clocks=clocks, contacts=self._contacts)
         voters, self._own, self._bootstrap = _way_to_quorum(config, file_system)
         self._raft = RaftNode(
             node_id=config.node_id,
@@ -147,6 +149,7 @@ class ControllerServer:
             session_timeout_ms=config.session_timeout_ms,
             crash_grace_ms=config.crash_grace_ms,
             clocks=clocks,
+            contacts=self._contacts,
             is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
         )
@@ -178,6 +181,7 @@ class ControllerServer:
             machine=self._machine,
             controller=self._controller,
             sessions=self._sessions,
+            contacts=self._contacts,
         )
 
     @property
@@ -259,6 +263,9 @@ class ControllerServer:
         if self._with_broker:
             leave = partial(leave_during_maintenance, self._config.node_id, self._raft, self._machine)
             self._tasks.append(keep_running(leave, name="leave-during-maintenance"))
+        if self._contacts is not None:
+            give_way = partial(yield_to_better_standby, self._raft, self._contacts)
+            self._tasks.append(keep_running(give_way, name="yield-to-better-standby"))
         if self._bootstrap:
             find = partial(_find_quorum, self._raft, self._bootstrap, config.network)
             self._tasks.append(keep_running(find, name="find-quorum"))
@@ -277,6 +284,19 @@ class ControllerServer:
         await self._server.stop(STOP_GRACE_S)
         self._raft.repair_files()  # the last moment at which their content is in memory
         await self._raft.stop()
+
+    def _track_contacts(self) -> Contacts | None:
+        """Returns None if the nodes share a machine. No link can break there, so brokers leave the standbys alone."""
+        config = self._config
+        if config.network.socket_dir is not None:
+            return None
+        return Contacts(
+            config.node_id,
+            self._clock,
+            window_ms=max(config.session_timeout_ms, config.raft.election_timeout_ms_max),
+            image=lambda: self._machine.image,
+            reached_controllers=lambda: filter(self._raft.is_reachable, self.voters),
+        )
 
     def _became_active(self) -> None:
         self._sessions.became_active(self._controller)

@@ -28,6 +28,7 @@ from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
 from ..proto.metadata_pb2 import MetadataBatch
 from ..transport.background import start_task
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
+from .contacts import Contacts
 from .metadata_log import snapshot_batches
 from .problems import cluster_report
 from .raft.contract import RaftRole
@@ -92,12 +93,14 @@ class ControllerService(ControllerServicer):
         machine: MetadataStateMachine,
         controller: ActiveController,
         sessions: SessionDriver,
+        contacts: Contacts | None = None,
     ) -> None:
         self._node_id = node_id
         self._raft = raft
         self._machine = machine
         self._controller = controller
         self._sessions = sessions
+        self._contacts = contacts
         self._closed = False
 
     def close(self) -> None:
@@ -183,6 +186,8 @@ class ControllerService(ControllerServicer):
     ) -> DescribeQuorumResponse:
         """Returns the leader, and how far each controller is, as far as this one knows."""
         image = self._machine.image
+        if self._contacts is not None and request.HasField("seen") and request.seen.cluster_id == image.cluster_id:
+            self._contacts.heard(BrokerId(request.broker_id))
         is_current = self._controller.history.has_seen(request.broker_id, request.seen)
         active_id = self._controller.active_id
         is_ready = self._controller.is_active or (active_id is not None and active_id != self._node_id)
@@ -245,6 +250,7 @@ class ControllerService(ControllerServicer):
             log_end_index=log_end_index,
             lag=lag,
             is_leader=node_id == active_id,
+            contacts=None if self._contacts is None else self._contacts.of(node_id),
             last_heard_ms=heard_ms,
             last_caught_up_ms=caught_up_ms,
         )

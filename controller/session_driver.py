@@ -27,6 +27,7 @@ from ..proto.problems_pb2 import ProblemReport
 from ..transport.background import start_task
 from ..transport.cancellation import end_tasks
 from .active_controller import ActiveController
+from .contacts import Contacts
 from .elections.unclean_recovery import UncleanRecovery
 from .node_clocks import NodeClocks
 from .sessions import (
@@ -91,17 +92,20 @@ class SessionDriver:
         recovery: UncleanRecovery,
         session_timeout_ms: int,
         crash_grace_ms: int,
-        is_port_closed: Callable[[Endpoint], Awaitable[bool]],
+        is_port_closed: Callable[[Endpoint, Callable[[], None]], Awaitable[bool]],
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
         clocks: NodeClocks | None = None,
+        contacts: Contacts | None = None,
     ) -> None:
         """Creates the driver.
 
+        `is_port_closed` is `refuses_connections` for this network.
         `controllers` are those that brokers should know, if they can be others than in the configuration.
         """
         self._is_port_closed = is_port_closed
         self._controllers = controllers
         self._clocks = clocks
+        self._contacts = contacts
         self._clock = clock
         self._machine = machine
         self._recovery = recovery
@@ -116,6 +120,7 @@ class SessionDriver:
         self.full_brokers: frozenset[int] = frozenset()
         """Brokers whose disks are full or nearly so, as they last reported."""
         self._tasks: set[asyncio.Task[None]] = set()
+        self._probes: dict[BrokerId, asyncio.Task[None]] = {}  # of the brokers whose streams broke
         self._timer: asyncio.TimerHandle | None = None
 
     def became_active(self, proposer: ActiveController) -> None:
@@ -210,20 +215,28 @@ class SessionDriver:
             self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
             self._act()
             self._act_after(self._crash_grace_ms + 1)
-            self._keep(start_task(self._probe(broker_id, broker_epoch), name="session-probe"))
+            self._probes[broker_id] = start_task(self._probe(broker_id, broker_epoch), name="session-probe")
+            self._keep(self._probes[broker_id])
 
     async def _probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """Ends the grace of a broker early if its process is gone."""
+        """Ends the grace of a broker early if its process is gone, and extends it while its process runs."""
+
+        def note_open() -> None:
+            self._sessions.port_opened(broker_id, broker_epoch, self._clock.monotonic_ms())
+
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._crash_grace_ms / 1000):
+            async with asyncio.timeout(self._session_timeout_ms / 1000):
                 for pause_ms in PROBE_PAUSES_MS:
                     await asyncio.sleep(pause_ms / 1000)
                     broker = self._machine.image.brokers.get(broker_id)
-                    if broker is None or not broker.active or broker_id in self._current:
+                    if broker is None or not broker.active or broker.endpoint_for_brokers is None:
                         return
-                    if broker.endpoint_for_brokers and await self._is_port_closed(broker.endpoint_for_brokers):
+                    is_closed = await self._is_port_closed(broker.endpoint_for_brokers, note_open)
+                    self._sessions.port_connection_ended(broker_id, broker_epoch)
+                    if is_closed:
                         self._sessions.port_closed(broker_id, broker_epoch)
-                        self._act()
+                    self._act()
+                    if is_closed:
                         return
 
     def _keep(self, task: asyncio.Task[None]) -> None:
@@ -246,10 +259,14 @@ class SessionDriver:
             stream.end()
             return
         stream.heartbeat = heartbeat
+        if self._contacts is not None:
+            self._contacts.heard(broker_id)
         self._recovery.heartbeat(heartbeat)
         if heartbeat.HasField("problems"):
             stream.problems = heartbeat.problems
         self._current[broker_id] = stream
+        if (probe := self._probes.pop(broker_id, None)) is not None:
+            probe.cancel()
         if self._clocks is not None and heartbeat.HasField("clock"):
             self._clocks.received("broker", broker_id, heartbeat.clock)
         if heartbeat.disk.crowded != (broker_id in self.full_brokers):

@@ -6,7 +6,7 @@ if it has no effect.
 
     a broker is alive       from its registration, heartbeat or report of a stall until `session_timeout_ms` later, or
                             until `crash_grace_ms` after its stream broke, whichever is sooner; there is no grace if its
-                            port is closed too
+                            port is closed too, and the grace does not end while a new connection to its port stays open
     propose to fence it     it is unfenced and not alive, or asks to be fenced
     propose to unfence it   it is fenced and alive, does not want to be fenced or to leave, and has replayed its own
                             registration (rule 20)
@@ -87,6 +87,7 @@ class _Session:
     last_contact_ms: int
     broken_since_ms: int | None = None
     is_port_closed: bool = False  # a connection to its port was refused after the stream broke
+    is_port_open: bool = False  # a connection to its port was accepted after the stream broke, and has not ended
     stalled_ms: int = 0  # how much stall reports have extended the session since the last heartbeat
     metadata_end_offset: MetadataOffset | None = None  # how much it has replayed; None before its first heartbeat
     want_shutdown: bool = False
@@ -168,6 +169,7 @@ class BrokerSessions:
         session.last_contact_ms = now_ms
         session.broken_since_ms = None
         session.is_port_closed = False
+        session.is_port_open = False
         session.stalled_ms = 0
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
@@ -212,6 +214,21 @@ class BrokerSessions:
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is None:
             session.broken_since_ms = now_ms
+
+    def port_opened(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> None:
+        """Notes that this broker's port has accepted a connection, so only its stream was lost and not its process.
+
+        It then has the rest of its session to reconnect. Ignored once the grace has ended.
+        """
+        session = self._sessions.get(broker_id)
+        if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is not None:
+            session.is_port_open = now_ms - session.broken_since_ms < self._crash_grace_ms
+
+    def port_connection_ended(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
+        """Notes that the connection of `port_opened` has ended, so that the grace counts again."""
+        session = self._sessions.get(broker_id)
+        if session is not None and session.broker_epoch == broker_epoch:
+            session.is_port_open = False
 
     def port_closed(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
         """Notes that nobody listens at this broker's address. Ignored unless its stream is broken."""
@@ -279,7 +296,8 @@ class BrokerSessions:
             return "its stream broke, and its port is closed"
         # A broker that shuts down closes its stream on purpose: no grace period is needed.
         grace_ms = 0 if broker.in_controlled_shutdown else self._crash_grace_ms
-        if session.broken_since_ms is not None and now_ms - session.broken_since_ms >= grace_ms:
+        is_past_grace = session.broken_since_ms is not None and now_ms - session.broken_since_ms >= grace_ms
+        if is_past_grace and not session.is_port_open:
             return "its stream broke"
         if now_ms - session.last_contact_ms >= self._session_timeout_ms:
             return f"no heartbeat for {now_ms - session.last_contact_ms} ms"

@@ -331,7 +331,9 @@ class DescribeQuorumRequest(_message.Message):
     without_problems: _builtins.bool
     """the caller only looks for the active controller"""
     broker_id: _builtins.int
-    """Of a broker that looks for the active controller. One that lacks some of what it has seen is not `ready` for it."""
+    """Of a broker that looks for the active controller. One that lacks some of what it has seen is not `ready` for it.
+    Only with `seen` is the id checked against the caller's certificate, and counts as contact with that broker.
+    """
     @_builtins.property
     def seen(self) -> _metadata_pb2.MetadataPosition: ...
     def __init__(
@@ -363,6 +365,7 @@ class QuorumNode(_message.Message):
     DIRECTORY_ID_FIELD_NUMBER: _builtins.int
     LAST_HEARD_MS_FIELD_NUMBER: _builtins.int
     LAST_CAUGHT_UP_MS_FIELD_NUMBER: _builtins.int
+    CONTACTS_FIELD_NUMBER: _builtins.int
     controller_id: _builtins.int
     host: _builtins.str
     port: _builtins.int
@@ -379,6 +382,12 @@ class QuorumNode(_message.Message):
     """Milliseconds since 1970, by the clock of the leader, which alone knows them. For itself they are the present."""
     last_caught_up_ms: _builtins.int
     """it has all entries that the leader had then"""
+    @_builtins.property
+    def contacts(self) -> Global___ControllerContacts:
+        """Absent if it has just started, if it has not reported to the controller that answers lately, or if all nodes are on
+        one machine. Standbys report only to the leader.
+        """
+
     def __init__(
         self,
         *,
@@ -392,10 +401,11 @@ class QuorumNode(_message.Message):
         directory_id: _builtins.bytes = ...,
         last_heard_ms: _builtins.int | None = ...,
         last_caught_up_ms: _builtins.int | None = ...,
+        contacts: Global___ControllerContacts | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "contacts", b"contacts", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "is_leader", b"is_leader", "lag", b"lag", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms", "log_end_index", b"log_end_index", "port", b"port", "reachable", b"reachable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "contacts", b"contacts", "controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "is_leader", b"is_leader", "lag", b"lag", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms", "log_end_index", b"log_end_index", "port", b"port", "reachable", b"reachable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_caught_up_ms: _TypeAlias = _typing.Literal["last_caught_up_ms"]  # noqa: Y015
     _WhichOneofArgType__last_caught_up_ms: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms"]  # noqa: Y015
@@ -407,6 +417,36 @@ class QuorumNode(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__last_heard_ms) -> _WhichOneofReturnType__last_heard_ms | None: ...
 
 Global___QuorumNode: _TypeAlias = QuorumNode  # noqa: Y015
+
+@_typing.final
+class ControllerContacts(_message.Message):
+    """The nodes with which one controller is in contact."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKERS_FIELD_NUMBER: _builtins.int
+    CONTROLLERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """it has heard them within about a session timeout, even if they are fenced"""
+
+    @_builtins.property
+    def controllers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the voters to which it has a connection, including itself"""
+
+    def __init__(
+        self,
+        *,
+        brokers: _abc.Iterable[_builtins.int] | None = ...,
+        controllers: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "controllers", b"controllers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ControllerContacts: _TypeAlias = ControllerContacts  # noqa: Y015
 
 @_typing.final
 class DescribeQuorumResponse(_message.Message):

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from klamm.proto import clock_pb2 as _clock_pb2
+from klamm.proto import controller_pb2 as _controller_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -350,6 +351,7 @@ class RaftMessage(_message.Message):
     OBSERVE_FIELD_NUMBER: _builtins.int
     DECISION_VERSION_FIELD_NUMBER: _builtins.int
     SENDER_FIELD_NUMBER: _builtins.int
+    CONTACTS_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
     sender_id: _builtins.int
     cluster_token: _builtins.str
@@ -375,6 +377,10 @@ class RaftMessage(_message.Message):
         """with a request: how the receiver reaches a sender that it may not know"""
 
     @_builtins.property
+    def contacts(self) -> _controller_pb2.ControllerContacts:
+        """of the sender; not in every message"""
+
+    @_builtins.property
     def clock(self) -> _clock_pb2.ClockStamp: ...
     def __init__(
         self,
@@ -390,11 +396,12 @@ class RaftMessage(_message.Message):
         observe: Global___Observe | None = ...,
         decision_version: _builtins.int = ...,
         sender: Global___Voter | None = ...,
+        contacts: _controller_pb2.ControllerContacts | None = ...,
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "contacts", b"contacts", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "cluster_token", b"cluster_token", "decision_version", b"decision_version", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "sender_id", b"sender_id", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "cluster_token", b"cluster_token", "contacts", b"contacts", "decision_version", b"decision_version", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "sender_id", b"sender_id", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["append_entries", "install_snapshot", "request_vote", "vote_granted", "next_node_index", "timeout_now", "observe"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015

@@ -4,6 +4,10 @@ A command is sent again under the same request id until it is answered. So it is
 the active controller changes or a response is lost. To find the active controller, the client asks all controllers
 whether they are active. A broken stream starts a new search at once, so that the session, the metadata stream and the
 commands in progress move to the next active controller together.
+
+While the active controller does not answer, the metadata comes from a standby that has newer records. That never counts
+as contact with the active controller, because the standby may be cut off too. In normal times, the broker asks each
+standby once a second, so that the controllers know which of them hears the most brokers (rule 52).
 """
 
 from __future__ import annotations
@@ -13,8 +17,9 @@ import logging
 import random
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import grpc
 import grpc.aio
@@ -22,19 +27,15 @@ import grpc.aio
 from ...cluster.clock import Clock
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
-from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.errors import ErrorCode, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
 from ...transport.background import keep_running, start_awaited
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
-from ...transport.channels import address_of, controller_channel
 from ...transport.node_network import TCP, NodeNetwork
 from ...transport.timeouts import GrowingTimeouts
-
-if TYPE_CHECKING:
-    from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers
+from .controller_link import ControllerLink
 
 logger = logging.getLogger(__name__)
 
@@ -44,13 +45,15 @@ SEARCH_ROUND_MS: Final = 300
 """How long a round of the search waits for a controller that may hang. A later response counts in a later round."""
 NEWER_CLAIM_WAIT_MS: Final = 100
 """How long to wait for a claim to a newer epoch, once the newest known one is claimed. It must be short: after losing
-its connection, a broker is fenced unless it is back within the controllers' `broker.crash.grace.ms`."""
+its connection, a broker has only the rest of its session to come back."""
 SEARCH_PAUSE_MS: Final = 40
 SEARCH_PAUSE_MS_MAX: Final = 400
 SEARCH_ROUNDS_FAST: Final = 25  # an election is over before that many rounds
 FIRST_SEARCH_PAUSE_MS: Final = 12
 FIRST_SEARCH_ROUNDS: Final = 20
 """Nodes on one machine often start together, and a test waits for them. So the first search begins with more rounds."""
+STANDBY_INTERVAL_MS: Final = 1_000
+"""How often a broker asks each standby. It must be at most half of `WINDOW_MS_MIN` in controller/contacts.py."""
 RETRY_PAUSE_MS: Final = 20
 RETRY_PAUSE_MS_MAX: Final = 400
 ATTEMPT_TIMEOUT_MS: Final = 3_000
@@ -98,21 +101,6 @@ class ControllerReplacedError(RetriableError):
     error_code = ErrorCode.NOT_CONTROLLER
 
 
-class ControllerLink:
-    """The channel to one controller."""
-
-    def __init__(self, host: str, port: int, network: NodeNetwork = TCP) -> None:
-        self.address: Final = address_of(host, port)
-        self._channel = controller_channel(self.address, network)
-        self.stub: Final[ControllerAsyncStub] = ControllerStub(self._channel)
-        self.refusal = ""  # why this controller does not talk to this broker
-        self.round_trip_ms = 0  # of the last question that it has answered
-
-    async def close(self) -> None:
-        """Closes the channel, and cancels all calls in progress."""
-        await self._channel.close()
-
-
 @dataclass(frozen=True, eq=False, slots=True)
 class ActiveController:
     """The active controller of one epoch. Instances are compared by identity."""
@@ -122,6 +110,15 @@ class ActiveController:
     link: ControllerLink
 
 
+@dataclass(frozen=True, eq=False, slots=True)
+class Standby:
+    """A controller that is not active, but has newer metadata than this broker. Instances are compared by identity."""
+
+    controller_id: NodeId
+    link: ControllerLink
+
+
+MetadataSource = ActiveController | Standby
 _Probes = dict[ControllerLink, asyncio.Task[DescribeQuorumResponse | None]]
 
 
@@ -143,6 +140,9 @@ class ControllerClient:
             address: ControllerLink(*address, network) for address in dict.fromkeys(map(tuple_of, bootstrap))
         }
         self._active: ActiveController | None = None
+        self._standby: Standby | None = None  # the source of the metadata, only during a search
+        self._moved_at: dict[ControllerLink, int] = {}  # the offset at which the metadata stream last moved there
+        self._greeter: asyncio.Task[None] | None = None
         self._epoch_seen = 0
         self._changed = asyncio.Event()
         self._search: asyncio.Task[None] | None = None
@@ -249,7 +249,7 @@ class ControllerClient:
         links = [active.link] if active is not None else [*filter(None, (self._behind,))]
         links += [link for link in self._links.values() if link not in links]
         for link in links:
-            response = await self._ask(link, timeout_ms, with_problems=True)
+            response = self._checked(link, await link.ask(self._question(with_problems=True), timeout_ms))
             if response is not None:
                 return response
         return None
@@ -272,7 +272,7 @@ class ControllerClient:
     async def _ask_for_cluster_id(self, expected: str) -> str | None:
         """Asks all controllers in parallel, and returns the first id. Another than the expected one must wait."""
         other = None
-        probes = [start_awaited(self._probe(link, ATTEMPT_TIMEOUT_MS)) for link in self._links.values()]
+        probes = [start_awaited(link.ask(_WHO_IS_ACTIVE, ATTEMPT_TIMEOUT_MS)) for link in self._links.values()]
         try:
             for probe in asyncio.as_completed(probes):
                 response = await probe
@@ -302,6 +302,20 @@ class ControllerClient:
                 f"no active controller found within {timeout_ms} ms ({self._addresses()})"
             ) from None
 
+    async def metadata_source(self) -> MetadataSource:
+        """Returns the controller from which to read the metadata. Waits for one if there is none."""
+        while (source := self._standby or self._active) is None:
+            self._start_search()
+            await self._changed.wait()
+        return source
+
+    def source_failed(self, source: MetadataSource, reason: str) -> None:
+        """Forgets a controller whose metadata stream has failed."""
+        if isinstance(source, ActiveController):
+            self.report_failure(source, reason)
+        elif self._standby is source:
+            self._use_standby(None)
+
     def report_failure(self, active: ActiveController, reason: str) -> None:
         """Forgets `active`, which has failed or said that it is not active. Searches for the next active controller."""
         if self._active is not active or self._closed:
@@ -314,6 +328,7 @@ class ControllerClient:
             reason,
         )
         self._active = None
+        self._moved_at.clear()
         self._wake()
         self._start_search()
 
@@ -328,11 +343,11 @@ class ControllerClient:
     def suspect(self, active: ActiveController) -> None:
         """Starts a search for another controller, because `active` has been silent for a while.
 
-        Asks whether another controller is active.
-
-        If none is, this one may only be busy, and its streams stay open: closing them would make things worse.
+        This one may only be busy, and closing its streams would then make things worse. So they stay open unless
+        another controller is active, or this one answers sooner on a new connection.
         """
         if self._active is active:
+            active.link.suspect()
             self._start_search()
 
     async def while_active(self, active: ActiveController, work: Coroutine[Any, Any, T]) -> T:
@@ -340,13 +355,22 @@ class ControllerClient:
 
         :raises ControllerReplacedError: the work was cancelled
         """
+        return await self._while(lambda: self._active, active, work)
+
+    async def while_source(self, source: MetadataSource, work: Coroutine[Any, Any, T]) -> T:
+        """Runs `work` like `while_active`, as long as `source` is the controller from which to read the metadata."""
+        return await self._while(lambda: self._standby or self._active, source, work)
+
+    async def _while(
+        self, current: Callable[[], MetadataSource | None], controller: MetadataSource, work: Coroutine[Any, Any, T]
+    ) -> T:
         task: asyncio.Task[T] = start_awaited(work)
-        replaced = start_awaited(self._replaced(active))
+        replaced = start_awaited(self._replaced(current, controller))
         try:
             await asyncio.wait({task, replaced}, return_when=asyncio.FIRST_COMPLETED)
             if task.done():
                 return task.result()
-            raise ControllerReplacedError(f"controller {active.controller_id} is no longer the active one")
+            raise ControllerReplacedError(f"controller {controller.controller_id} is no longer in use")
         finally:
             replaced.cancel()
             await end_tasks(task)
@@ -354,13 +378,12 @@ class ControllerClient:
     async def close(self) -> None:
         """Closes all channels."""
         self._closed = True
-        if self._search is not None:
-            await end_tasks(self._search)
+        await end_tasks(self._search, self._greeter)
         for link in self._links.values():
             await link.close()
 
-    async def _replaced(self, active: ActiveController) -> None:
-        while self._active is active:
+    async def _replaced(self, current: Callable[[], MetadataSource | None], controller: MetadataSource) -> None:
+        while current() is controller:
             await self._changed.wait()
 
     def _wake(self) -> None:
@@ -382,6 +405,7 @@ class ControllerClient:
         finally:
             for probe in probes.values():
                 probe.cancel()
+        self._use_standby(None)
         current = self._active  # not None if it was only suspected
         if current is not None and current.controller_epoch >= discovered.controller_epoch:
             return
@@ -395,6 +419,27 @@ class ControllerClient:
             discovered.link.address,
         )
         self._wake()
+        if self._greeter is None and self._network.socket_dir is None:  # on one machine, no link can break
+            self._greeter = keep_running(self._greet_standbys, name="greet-standbys")
+
+    async def _greet_standbys(self) -> None:
+        """Lets the standbys hear this broker. During a search they do so anyway. Runs until it is cancelled."""
+        probes: _Probes = {}
+        try:
+            while True:
+                await asyncio.sleep(STANDBY_INTERVAL_MS / 1000)
+                for link in [link for link, probe in probes.items() if probe.done()]:
+                    probes.pop(link).result()
+                active = self._active
+                if active is not None and self._search is not None and self._search.done():
+                    self._start_probes(probes, (link for link in self._links.values() if link is not active.link))
+        finally:
+            await end_tasks(*probes.values())
+
+    def _start_probes(self, probes: _Probes, links: Iterable[ControllerLink]) -> None:
+        for link in links:
+            if link not in probes and not self._network.lacks_socket(link.address):
+                probes[link] = start_awaited(self._ask(link))
 
     async def _ask_all(self, probes: _Probes) -> ActiveController | None:
         """Asks all controllers in parallel which of them is active. `probes` keeps the questions that are still open.
@@ -402,16 +447,18 @@ class ControllerClient:
         A controller that claims a newer epoch than any known so far wins at once. Otherwise the newest claim wins when
         all have answered, because a controller that was cut off may not know yet that it was replaced. If the newest
         known epoch is claimed, the wait is short: that controller is probably still active, and another one may hang.
+        While there is no active controller, no round waits for one that is known to be silent.
         """
         best: ActiveController | None = None
-        for link in self._links.values():
-            if link not in probes and not self._network.lacks_socket(link.address):
-                probes[link] = start_awaited(self._ask(link, ATTEMPT_TIMEOUT_MS))
+        standbys: dict[Standby, int] = {}  # with the end offsets of their metadata
+        self._start_probes(probes, self._links.values())
         now_s = asyncio.get_running_loop().time
         ends_s = now_s() + SEARCH_ROUND_MS / 1000
         while probes and (best is None or best.controller_epoch <= self._epoch_seen):
             is_known = best is not None and best.controller_epoch == self._epoch_seen
             wait_s = NEWER_CLAIM_WAIT_MS / 1000 if is_known else max(0.0, ends_s - now_s())
+            if self._active is None and all(link.is_silent for link in probes):
+                wait_s = 0.0
             if not (await asyncio.wait(probes.values(), timeout=wait_s, return_when=asyncio.FIRST_COMPLETED))[0]:
                 break
             for link in [link for link, probe in probes.items() if probe.done()]:
@@ -419,21 +466,76 @@ class ControllerClient:
                 if response is None:
                     continue
                 self.learn((node.host, node.port) for node in response.nodes)
-                if not response.ready or response.active_controller_id != response.controller_id:
+                if not response.ready:
                     continue
-                if best is None or response.controller_epoch > best.controller_epoch:
-                    best = ActiveController(
-                        NodeId(response.controller_id), ControllerEpoch(response.controller_epoch), link
-                    )
+                controller_id = NodeId(response.controller_id)
+                if response.active_controller_id != controller_id:
+                    standbys[Standby(controller_id, link)] = response.metadata_end_offset
+                elif best is None or response.controller_epoch > best.controller_epoch:
+                    best = ActiveController(controller_id, ControllerEpoch(response.controller_epoch), link)
+        if best is None:
+            self._choose_standby(standbys)
         return best
 
-    async def _ask(
-        self, link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
-    ) -> DescribeQuorumResponse | None:
-        """Returns the answer of a controller, or None if there is none, or if it belongs to another cluster."""
+    def _choose_standby(self, end_offsets: dict[Standby, int]) -> None:
+        """Moves the metadata stream to the standby with the newest records, if this broker lacks some of them.
+
+        The standbys are `ready`: each follows a leader, and has all that this broker has seen (rule 43).
+        """
+        if not self.seen.end_offset or self.seen.logs_are_ahead:
+            return
+        for standby in sorted(end_offsets, key=end_offsets.__getitem__, reverse=True):
+            is_in_use = self._standby is not None and self._standby.link is standby.link
+            if is_in_use or end_offsets[standby] <= self.seen.end_offset:
+                return
+            if self._take_move(standby.link):
+                self._use_standby(standby)
+                return
+
+    def _use_standby(self, standby: Standby | None) -> None:
+        if standby is self._standby:
+            return
+        if standby is not None:
+            logger.info("metadata_from_standby controller=%d address=%s", standby.controller_id, standby.link.address)
+        self._standby = standby
+        self._wake()
+
+    def _take_move(self, link: ControllerLink) -> bool:
+        """Returns True if the metadata stream may move to a link, which it may do once at each offset.
+
+        On a narrow link, responses are late because a snapshot is on its way. Each move would begin it again.
+        """
+        if self._moved_at.get(link) == self.seen.end_offset:
+            return False
+        self._moved_at[link] = self.seen.end_offset
+        return True
+
+    def _accept_connection(self, link: ControllerLink, response: DescribeQuorumResponse) -> bool:
+        """Decides whether a new connection replaces a silent one. If so, the streams on that one begin again."""
+        source = self._standby or self._active
+        may_be_loading = (
+            source is not None and source.link is link and response.metadata_end_offset > self.seen.end_offset
+        )
+        if may_be_loading and not self._take_move(link):
+            return False
+        if self._active is not None and self._active.link is link:
+            self._active = replace(self._active)
+        if self._standby is not None and self._standby.link is link:
+            self._standby = replace(self._standby)
+        self._wake()
+        return True
+
+    async def _ask(self, link: ControllerLink) -> DescribeQuorumResponse | None:
+        """Asks a controller who is active. Returns None if it does not answer, or belongs to another cluster."""
+        accept = partial(self._accept_connection, link)
+        return self._checked(link, await link.ask_or_reconnect(self._question(), ATTEMPT_TIMEOUT_MS, accept))
+
+    def _question(self, *, with_problems: bool = False) -> DescribeQuorumRequest:
         seen = self.seen if self.seen.end_offset else None
-        request = DescribeQuorumRequest(without_problems=not with_problems, broker_id=self._broker_id, seen=seen)
-        response = await self._probe(link, timeout_ms, request)
+        return DescribeQuorumRequest(without_problems=not with_problems, broker_id=self._broker_id, seen=seen)
+
+    def _checked(self, link: ControllerLink, response: DescribeQuorumResponse | None) -> DescribeQuorumResponse | None:
+        """Drops a response from another cluster, and notes one which says that the controllers are behind."""
         if response is None or (response.cluster_id and self.cluster_id_expected not in ("", response.cluster_id)):
             return None
         if response.is_behind and self._active is None:
@@ -442,24 +544,6 @@ class ControllerClient:
                 self._on_behind()
             self._behind = link
         return response
-
-    async def _probe(
-        self, link: ControllerLink, timeout_ms: int, request: DescribeQuorumRequest = _WHO_IS_ACTIVE
-    ) -> DescribeQuorumResponse | None:
-        """Asks one controller to describe the quorum.
-
-        `timeout_ms` grows if this controller is known to be slow, or keeps missing it.
-        """
-        try:
-            with self._timeouts.attempt((link, timeout_ms), max(timeout_ms, 2 * link.round_trip_ms)) as attempt:
-                response = await link.stub.DescribeQuorum(request, timeout=attempt.timeout_ms / 1000)
-            link.round_trip_ms = attempt.took_ms()
-            return response
-        except grpc.aio.AioRpcError as error:
-            logger.debug("controller_probe_failed address=%s error=%s", link.address, error.code().name)
-            if error.code() is grpc.StatusCode.PERMISSION_DENIED:
-                link.refusal = error.details() or ""
-            return None
 
     def learn(self, addresses: Iterable[tuple[str, int]]) -> None:
         """Notes where controllers are, so that this broker finds them when the active one is gone."""

@@ -1,9 +1,10 @@
 """Follows the metadata log: replays its records into immutable images, and has the broker apply them.
 
-Two tasks share the work. One reads the active controller's stream and replays its records. After an interruption it
-resumes at its offset, and skips the records that it already has; a snapshot replaces the image in one step. The other
-task passes each new image to the broker, one at a time and in order. Changes that were committed while the broker was
-busy arrive together. `image` is always one that the broker has applied, which is what rule 20 relies on.
+Two tasks share the work. One reads a controller's stream and replays its records. That is the active controller, or a
+standby while the active one does not answer (client.py). After an interruption it resumes at its offset, and skips the
+records that it already has; a snapshot replaces the image in one step. The other task passes each new image to the
+broker, one at a time and in order. Changes that were committed while the broker was busy arrive together. `image` is
+always one that the broker has applied, which is what rule 20 relies on.
 
 A starting broker does not apply images from before its registration. They may show it as the leader of partitions that
 others lead now, or omit replicas that have since been assigned to it again.
@@ -33,7 +34,7 @@ from ...transport.background import start_task
 from ...transport.backoff import Backoff
 from ...transport.cancellation import end_tasks
 from ...transport.channels import error_number
-from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
+from .client import ControllerClient, ControllerReplacedError, MetadataSource, jittered
 
 logger = logging.getLogger(__name__)
 
@@ -152,38 +153,37 @@ class MetadataFollower:
     async def _follow(self) -> None:
         backoff = Backoff(RETRY_PAUSE_MS, RETRY_PAUSE_MS_MAX)
         while True:
-            active = await self._client.active()
+            source = await self._client.metadata_source()
             before = self._replayed.end_offset
             try:
-                await self._client.while_active(active, self._read_stream(active))
-                self._client.report_failure(active, "the metadata stream ended")
+                await self._client.while_source(source, self._read_stream(source))
+                self._client.source_failed(source, "the metadata stream ended")
             except ControllerReplacedError:
                 continue
             except MetadataGapError as error:
-                logger.error("metadata_gap controller=%d error=%s", active.controller_id, error)
+                logger.error("metadata_gap controller=%d error=%s", source.controller_id, error)
             except grpc.aio.AioRpcError as error:
-                self._stream_failed(active, error)
+                self._stream_failed(source, error)
             if self._replayed.end_offset > before:
                 backoff.reset()
             else:
                 backoff.count_failure()
             await asyncio.sleep(jittered(backoff.upcoming_ms) / 1000)
 
-    def _stream_failed(self, active: ActiveController, error: grpc.aio.AioRpcError) -> None:
+    def _stream_failed(self, source: MetadataSource, error: grpc.aio.AioRpcError) -> None:
         if error_number(error) == ErrorCode.INCONSISTENT_CLUSTER_ID:
             raise InconsistentClusterIdError(error.details())
         logger.info(
-            "metadata_stream_broken controller=%d epoch=%d end_offset=%d status=%s error=%s",
-            active.controller_id,
-            active.controller_epoch,
+            "metadata_stream_broken controller=%d end_offset=%d status=%s error=%s",
+            source.controller_id,
             self._replayed.end_offset,
             error.code().name,
             error.details(),
         )
         if error.code() == grpc.StatusCode.UNAVAILABLE:
-            self._client.report_failure(active, "the metadata stream broke")
+            self._client.source_failed(source, "the metadata stream broke")
 
-    async def _read_stream(self, active: ActiveController) -> None:
+    async def _read_stream(self, source: MetadataSource) -> None:
         self._snapshot = self._partial = None
         cluster_id = self._replayed.cluster_id or self._cluster_id or ""
         request = FollowMetadataRequest(
@@ -192,7 +192,7 @@ class MetadataFollower:
             cluster_id=cluster_id,
             seen=self._client.seen,
         )
-        call = active.link.stub.FollowMetadata(request)
+        call = source.link.stub.FollowMetadata(request)
         try:
             async for batch in call:
                 if batch.is_snapshot:

@@ -19,6 +19,7 @@ import grpc
 from grpc import aio
 
 from ...proto.clock_pb2 import ClockStamp
+from ...proto.controller_pb2 import ControllerContacts
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RaftStreamEnd
 from ...proto.raft_pb2_grpc import RaftServicer, RaftStub
@@ -59,16 +60,28 @@ class PeerClocks(Protocol):
     def received(self, role: Literal["controller"], node_id: int, stamp: ClockStamp) -> None: ...
 
 
+class PeerContacts(Protocol):
+    """What this needs of `Contacts`."""
+
+    def report_for(self, receiver: NodeId) -> ControllerContacts | None: ...
+
+    def received(self, sender: NodeId, contacts: ControllerContacts) -> None: ...
+
+
 class GrpcRaftTransport(RaftServicer):
     """`RaftTransport` over gRPC. Add it to a server with `add_RaftServicer_to_server` before the server starts."""
 
-    def __init__(self, *, network: NodeNetwork = TCP, clocks: PeerClocks | None = None) -> None:
+    def __init__(
+        self, *, network: NodeNetwork = TCP, clocks: PeerClocks | None = None, contacts: PeerContacts | None = None
+    ) -> None:
         """Creates the transport.
 
-        With `clocks`, the messages also carry the stamps by which controllers compare their clocks.
+        With `clocks`, the messages also carry the stamps by which controllers compare their clocks. With
+        `contacts`, they say which nodes the sender hears.
         """
         self._network = network
         self._clocks = clocks
+        self._contacts = contacts
         self.sent = MessageCount()
         self.received = MessageCount()
         self._peers: dict[NodeId, Peer] = {}
@@ -116,6 +129,8 @@ class GrpcRaftTransport(RaftServicer):
         if peer is not None:
             if self._clocks is not None:
                 message.clock.CopyFrom(self._clocks.stamp("controller", node_id))
+            if self._contacts is not None and (contacts := self._contacts.report_for(node_id)) is not None:
+                message.contacts.CopyFrom(contacts)
             peer.send(message)
 
     def is_connected(self, node_id: NodeId) -> bool:
@@ -154,6 +169,8 @@ class GrpcRaftTransport(RaftServicer):
                 self.received.add(message.ByteSize())
                 if self._clocks is not None and message.HasField("clock"):
                     self._clocks.received("controller", sender, message.clock)
+                if self._contacts is not None and message.HasField("contacts"):
+                    self._contacts.received(sender, message.contacts)
                 self._on_message(sender, message)
         finally:
             # Messages sent before the peer died may be read after the stream to it broke, and look like signs of life.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from harness.fake_raft import FakeRaft
 from klamm.cluster.clock import Clock
@@ -47,6 +48,8 @@ class OneController:
         """The results of the next probes of a broker's port: closed, open, or no answer at all. After them
         it is open.
         """
+        self.port_connection: asyncio.Event | None = None
+        """If there is an event, the port accepts a probe's connection, and keeps it open until the event is set."""
         problems = Problems(clock, controller_id=0)
         self.recovery = UncleanRecovery(problems)
         self.sessions = SessionDriver(
@@ -80,7 +83,10 @@ class OneController:
             sessions=self.sessions,
         )
 
-    async def _is_port_closed(self, _: object) -> bool:
+    async def _is_port_closed(self, _: object, on_open: Callable[[], None]) -> bool:
+        if self.port_connection is not None:
+            on_open()
+            await self.port_connection.wait()
         found = self.probes.pop(0) if self.probes else False
         return await asyncio.Future[bool]() if found is None else found
 

@@ -21,7 +21,7 @@ from harness.folder_state import folder_state
 from harness.waiting import PROMPT_MS, WAIT_MS, WAIT_S
 from integration.controller_processes import ControllerProcesses
 from integration.partitionless_broker import PartitionlessBroker
-from klamm.broker.membership.client import ControllerLink
+from klamm.broker.membership.controller_link import ControllerLink
 from klamm.broker.membership.lifecycle import BrokerState
 from klamm.controller.raft.journal_format import HEADER_SIZE
 from klamm.proto.command_pb2 import AllocateProducerIdsCommand, Command, UnregisterBrokerCommand

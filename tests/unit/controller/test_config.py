@@ -23,6 +23,16 @@ def test_defaults() -> None:
     assert config.metadata_log_dir == Path("/tmp/x")
 
 
+def test_a_leader_waits_longer_for_its_followers_if_they_wait_longer_for_it() -> None:
+    def fallback_ms(lines: str) -> int:
+        return ControllerConfig.parse(FILE + lines).raft.leader_fallback_timeout_ms
+
+    longer = "controller.quorum.election.timeout.min.ms=13000\ncontroller.quorum.election.timeout.max.ms=20000\n"
+    assert fallback_ms("") == 1_100
+    assert fallback_ms(longer) == 11_000
+    assert fallback_ms(longer + "controller.quorum.leader.fallback.timeout.ms=900\n") == 900
+
+
 def test_what_the_file_says_holds() -> None:
     config = ControllerConfig.parse(
         FILE

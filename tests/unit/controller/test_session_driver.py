@@ -122,6 +122,28 @@ def test_a_closed_port_ends_the_grace(probes: list[bool | None], after_ms: int) 
     run(test, crash_grace_ms=100)
 
 
+@pytest.mark.rules("52")
+@pytest.mark.parametrize(("open_ms", "fenced_after_ms"), [(20, 100), (300, 300), (None, 1_000)])
+def test_the_grace_lasts_while_a_connection_to_the_port_stays_open_but_not_beyond_the_session(
+    open_ms: int | None, fenced_after_ms: int
+) -> None:
+    async def test(node: OneController, epoch: int) -> None:
+        wire = Wire(node)
+        await wire.beat(epoch, epoch + 1)
+        began_ms = now_ms()
+        await until(lambda: not fenced(node))
+        node.port_connection = asyncio.Event()
+        if open_ms is not None:
+            asyncio.get_running_loop().call_later(open_ms / 1000, node.port_connection.set)
+        await wire.cut()
+        await until(lambda: fenced(node))
+        assert fenced_after_ms - 10 <= now_ms() - began_ms < fenced_after_ms + 110
+        await asyncio.sleep(0.2)
+        assert fenced(node)
+
+    run(test, session_timeout_ms=1_000, crash_grace_ms=100)
+
+
 def test_the_port_of_a_broker_that_is_back_is_left_alone() -> None:
     async def test(node: OneController, epoch: int) -> None:
         old = Wire(node)

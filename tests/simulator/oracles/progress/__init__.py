@@ -10,6 +10,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from klamm.controller.raft.core import RaftCore
 from klamm.controller.session_driver import SessionDriver
 from simulator.oracles.progress.bounds import Bounds
 from simulator.oracles.progress.controllers import ControllerProgress
@@ -34,6 +35,7 @@ class ProgressOracle:
         self._waits = Waits(report)
         self._health = health = Health(world, hooks, oracles.decay)
         self._controllers = ControllerProgress(world, health, bounds, report)
+        hooks.after(RaftCore, "hand_over", lambda _, core, *__: self._controllers.hand_over_began(core))
         self._partitions = PartitionProgress(world, health, self._controllers, bounds)
         hooks.after(
             SessionDriver, "became_active", lambda _, driver, *__: self._partitions.activated(driver._machine.image)

@@ -53,6 +53,12 @@ class ControllerProgress:
             return NEVER
         return max(self._able_s, self._health.since_s(self._active.node.host, *hosts)) + self._bounds.recovery_s
 
+    def hand_over_began(self, core: RaftCore) -> None:
+        """Notes a hand-over at once, because it can be over before the next look."""
+        active = self._active
+        if active is not None and active.core is core and core.transferee is not None:
+            active.transferee, active.held_s = core.transferee, self._world.loop.now_s
+
     def look(self) -> None:
         """Notes who is active, and reports a change for which there was no reason."""
         now_s, before = self._world.loop.now_s, self._active

@@ -1,0 +1,151 @@
+"""A broker's connection to one controller, which is replaced if it is silent while a new one works.
+
+A firewall that has forgotten a connection drops its packets without telling either side. gRPC notices that only after
+several seconds, when the broker's session has long expired. Silence alone is no reason to give a connection up, because
+the controller may only be busy. So the same question is asked on a new connection, and the first one to answer is kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import grpc
+import grpc.aio
+
+from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
+from ...proto.controller_pb2_grpc import ControllerStub
+from ...transport.background import start_awaited
+from ...transport.channels import address_of, controller_channel
+from ...transport.node_network import TCP, NodeNetwork
+from ...transport.timeouts import TIMEOUT_MS_MAX, GrowingTimeouts
+
+if TYPE_CHECKING:
+    from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers
+
+logger = logging.getLogger(__name__)
+
+PATIENCE_MS: Final = 300
+"""A connection counts as silent if a question is open for this long, and for two round trips."""
+NEW_CONNECTION_MS: Final = 1_000
+"""How often a new connection is tried while the old one is silent, and the least time that it gets."""
+_SETUP_ROUND_TRIPS: Final = 6
+"""For TCP, TLS, HTTP/2 and the question, with some to spare."""
+
+
+class ControllerLink:
+    """The channel to one controller. Lives on one event loop."""
+
+    def __init__(self, host: str, port: int, network: NodeNetwork = TCP) -> None:
+        self.address: Final = address_of(host, port)
+        self._network = network
+        self._channel = controller_channel(self.address, network)
+        self.stub: ControllerAsyncStub = ControllerStub(self._channel)
+        self.refusal = ""  # why this controller does not talk to this broker
+        self._round_trip_ms = 0  # of the last question that it has answered
+        self._timeouts = GrowingTimeouts()
+        self._is_silent = False
+        self._next_connection_s = -math.inf
+        self._replaced: deque[tuple[float, grpc.aio.Channel]] = deque()  # old channels, and when to close them
+
+    @property
+    def is_silent(self) -> bool:
+        """True if the controller neither answers nor refuses connections."""
+        return self._is_silent
+
+    def suspect(self) -> None:
+        """Notes that a response is overdue, so that the next question tries a new connection at once."""
+        self._is_silent = self._network.socket_dir is None  # no firewall is between the nodes of one machine
+
+    async def ask(self, request: DescribeQuorumRequest, timeout_ms: int) -> DescribeQuorumResponse | None:
+        """Asks the controller to describe the quorum. Returns None if it does not answer.
+
+        `timeout_ms` grows if this controller is known to be slow, or keeps missing it.
+        """
+        try:
+            with self._timeouts.attempt(timeout_ms, max(timeout_ms, 2 * self._round_trip_ms)) as attempt:
+                response = await self.stub.DescribeQuorum(request, timeout=attempt.timeout_ms / 1000)
+        except grpc.aio.AioRpcError as error:
+            logger.debug("controller_probe_failed address=%s error=%s", self.address, error.code().name)
+            if error.code() is grpc.StatusCode.PERMISSION_DENIED:
+                self.refusal = error.details() or ""
+            return None
+        self._round_trip_ms = attempt.took_ms()
+        self._is_silent = False
+        return response
+
+    async def ask_or_reconnect(
+        self, request: DescribeQuorumRequest, timeout_ms: int, accept: Callable[[DescribeQuorumResponse], bool]
+    ) -> DescribeQuorumResponse | None:
+        """Asks like `ask`, and tries new connections while the current one is silent.
+
+        :param accept: called with the response if a new connection answers first. If it returns True, later calls use
+            that connection, and the caller must move its streams there.
+        """
+        now_s = asyncio.get_running_loop().time
+        while self._replaced and self._replaced[0][0] <= now_s():
+            await self._replaced.popleft()[1].close()
+        question = start_awaited(self.ask(request, timeout_ms))
+        try:
+            if not self._is_silent:
+                await asyncio.wait({question}, timeout=max(PATIENCE_MS, 2 * self._round_trip_ms) / 1000)
+                if not question.done():
+                    self.suspect()
+            while self._is_silent:
+                if now_s() >= self._next_connection_s:
+                    self._next_connection_s = now_s() + NEW_CONNECTION_MS / 1000
+                    if (response := await self._try_new_connection(request, question, accept)) is not None:
+                        return response
+                if (await asyncio.wait({question}, timeout=self._next_connection_s - now_s()))[0]:
+                    break
+            return await question
+        finally:
+            question.cancel()
+
+    async def _try_new_connection(
+        self,
+        request: DescribeQuorumRequest,
+        question: asyncio.Task[DescribeQuorumResponse | None],
+        accept: Callable[[DescribeQuorumResponse], bool],
+    ) -> DescribeQuorumResponse | None:
+        """Returns the response if the new connection has replaced the old one, on which `question` was asked."""
+        channel = controller_channel(self.address, self._network)
+        stub: ControllerAsyncStub = ControllerStub(channel)
+        repeated = start_awaited(self._ask_new(stub, request))
+        try:
+            await asyncio.wait({question, repeated}, return_when=asyncio.FIRST_COMPLETED)
+            response = await repeated if self._is_silent else None
+            if response is None or not self._is_silent or not accept(response):
+                return None
+            logger.info("controller_connection_replaced address=%s", self.address)
+            # Closing a channel cancels the tasks that wait for its calls, so those get the time to expire.
+            self._replaced.append((asyncio.get_running_loop().time() + 2 * TIMEOUT_MS_MAX / 1000, self._channel))
+            self._channel = channel
+            self.stub = stub
+            self._is_silent = False
+            return response
+        finally:
+            repeated.cancel()
+            if channel is not self._channel:
+                await channel.close()
+
+    async def _ask_new(
+        self, stub: ControllerAsyncStub, request: DescribeQuorumRequest
+    ) -> DescribeQuorumResponse | None:
+        timeout_ms = max(NEW_CONNECTION_MS, _SETUP_ROUND_TRIPS * self._round_trip_ms)
+        try:
+            return await stub.DescribeQuorum(request, timeout=timeout_ms / 1000)
+        except grpc.aio.AioRpcError as error:
+            if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+                self._is_silent = False  # it refuses, so the old connection is not to blame
+            return None
+
+    async def close(self) -> None:
+        """Closes the channel, and cancels all calls in progress."""
+        while self._replaced:
+            await self._replaced.popleft()[1].close()
+        await self._channel.close()

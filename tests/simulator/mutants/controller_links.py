@@ -1,0 +1,52 @@
+"""Bugs in how brokers and controllers deal with a link or a connection that fails between them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.broker.membership.client import ControllerClient
+from klamm.controller.contacts import Contacts
+from klamm.controller.sessions import BrokerSessions
+from simulator.mutants.mutant import Mutant, rewrite
+
+MUTANTS: Final = (
+    Mutant(
+        "half_connected_controller_stays",
+        "An active controller keeps its role although a standby hears more brokers.",
+        "Rule 52: healthy brokers stay fenced for as long as the links are broken.",
+        (52,),
+        (rewrite(Contacts, "better_standby", ("if count > own_count", "if False")),),
+    ),
+    Mutant(
+        "role_goes_round",
+        "An active controller also hands over to a standby that hears just as many brokers.",
+        "Rule 52: the standby hands the role back.",
+        (52, 32),
+        (rewrite(Contacts, "better_standby", ("if count > own_count", "if count >= own_count")),),
+    ),
+    Mutant(
+        "metadata_only_from_the_active_controller",
+        "A broker that cannot reach the active controller reads no metadata from a standby.",
+        "Rule 52: it does not learn that others lead its partitions, and keeps its clients waiting.",
+        (52,),
+        (rewrite(ControllerClient, "_ask_all", ("self._choose_standby(standbys)", "pass")),),
+    ),
+    Mutant(
+        "silent_connection_is_kept",
+        "A broker keeps a silent connection to the active controller although a new one works.",
+        "Rule 52: its session expires before gRPC gives the connection up.",
+        (52,),
+        (
+            rewrite(
+                ControllerClient, "_accept_connection", ("if may_be_loading and not self._take_move(link):", "if True:")
+            ),
+        ),
+    ),
+    Mutant(
+        "reset_taken_for_a_crash",
+        "A broker whose stream broke is fenced after the grace, although its port is open.",
+        "Rule 52: over a long link, it cannot connect again that soon.",
+        (52,),
+        (rewrite(BrokerSessions, "_why_dead", (" and not session.is_port_open", "")),),
+    ),
+)
