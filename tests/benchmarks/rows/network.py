@@ -39,9 +39,10 @@ def faults(work: Work) -> Iterator[Sample]:
 
 
 def _run_together(work: Work, setups: Sequence[str], folder: Path, failed: list[str]) -> Iterator[Sample]:
-    """No fault begins until all clusters run, because starting them takes all processor time."""
+    """The clusters start in turn, and no fault begins until all run, because a start takes all processor time."""
     with ExitStack() as exits:
         programs = {}
+        ready = []
         for setup in setups:
             program = subprocess.Popen(
                 _command(work, setup, folder / setup),
@@ -52,7 +53,8 @@ def _run_together(work: Work, setups: Sequence[str], folder: Path, failed: list[
             )
             programs[setup] = exits.enter_context(program)
             exits.callback(program.kill)
-        ready = [program for program in programs.values() if program.stdout.readline()]
+            if program.stdout.readline():
+                ready.append(program)
         for program in ready:
             print("go", file=program.stdin, flush=True)
         for setup, program in programs.items():
