@@ -77,6 +77,9 @@ class Leaders:
         """As the local broker."""
         return self.write(OWN, TransactionPartition(*name, topic_id), written)
 
+    def coordinator_epoch(self, name: TopicPartition, producer_id: int) -> None:
+        """As the local broker, whose logs have no earlier markers."""
+
 
 class Sending:
     """A sender on broker 1, and what it told the coordinator."""
