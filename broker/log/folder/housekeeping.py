@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -239,8 +239,10 @@ class LogHousekeeping:
         count = 0
         for key in tuple(self._logs):
             log = self._logs.get(key)
-            if log is not None and self._pass_expired_segments(key, log):
-                passed.append((key, log.log_start_offset))
+            if log is not None:
+                with _sparing_other_logs(log):
+                    if self._pass_expired_segments(key, log):
+                        passed.append((key, log.log_start_offset))
             began_ms = await self._let_others_run(began_ms)
         states = [self._logs[key].state for key, _ in passed if key in self._logs]
         for first in range(0, len(states), _SYNCS_AT_ONCE):
@@ -248,7 +250,10 @@ class LogHousekeeping:
         if passed and not await self._write_checkpoints():  # see `log_retention.py`
             return 0
         for key, log_start_offset in passed:
-            count += self._delete_expired_segments(key, log_start_offset)
+            log = self._logs.get(key)
+            if log is not None:
+                with _sparing_other_logs(log):
+                    count += self._delete_expired_segments(key, log, log_start_offset)
             began_ms = await self._let_others_run(began_ms)
         return count
 
@@ -273,10 +278,9 @@ class LogHousekeeping:
         log.internals.reader.release_indexes()
         return has_expired
 
-    def _delete_expired_segments(self, key: TopicIdPartition, log_start_offset: Offset) -> int:
-        log = self._logs.get(key)
+    def _delete_expired_segments(self, key: TopicIdPartition, log: PartitionLog, log_start_offset: Offset) -> int:
         count = 0
-        if log is None or log.failure is not None:
+        if log.failure is not None:
             return 0
         try:
             end = min(log_start_offset, self._logs.high_watermark(key))
@@ -359,6 +363,17 @@ def are_epochs_due(log: PartitionLog) -> bool:
     """
     is_new = len(log.epoch_cache.entries) <= 1 and log.log_start_offset == 0
     return log.flusher.epochs_unsynced and not log.closed and not is_new
+
+
+@contextmanager
+def _sparing_other_logs(log: PartitionLog) -> Iterator[None]:
+    """Reports a bug in the retention of one log. If it ended every round, the other logs would fill the disk."""
+    try:
+        yield
+    except InvariantError:
+        raise
+    except Exception as error:  # noqa: BLE001 - see above
+        report_failure(error, name="log-housekeeping", subject=f"apply_retention-{log.topic_partition}")
 
 
 def _sync_states(states: list[LogState]) -> None:

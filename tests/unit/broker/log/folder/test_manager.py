@@ -28,6 +28,7 @@ from klamm.cluster.invariant import InvariantError, invariant
 from klamm.cluster.process.file_system import FileStatus
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition
+from klamm.transport.background import watch_failures
 
 TOPIC_ID = UUID(int=1)
 KEY = TopicIdPartition(TOPIC_ID, 0)
@@ -764,6 +765,31 @@ def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
         checkpoint = "/data/recovery-point-offset-checkpoint"
         await _until(lambda: checkpoint in disk.files)
         assert "task_failed task=log-housekeeping-apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
+        await manager.shutdown(clean=False)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("step", ["pass_expired_segments", "delete_expired_segments"])
+def test_a_bug_in_the_retention_of_one_log_does_not_keep_the_others_from_freeing_space(
+    step: str, place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        _, clock = place
+        manager = opened(place)
+        bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
+        good = manager.create("good", TOPIC_ID, 1, CONFIG)
+        real_step = getattr(log_retention, step)
+        monkeypatch.setattr(log_retention, step, lambda log, *rest: 1 // 0 if log is bad else real_step(log, *rest))
+        manager.start(lambda key: manager.logs[key].log_end_offset)
+        for log in (bad, good):
+            append(log, b"old", timestamp=clock.wall_ms())
+        clock.advance(8 * 24 * 3_600_000)
+        failed_tasks = set()
+        with watch_failures(asyncio.get_running_loop(), lambda name, _: failed_tasks.add(name)):
+            assert await manager.apply_retention() == 1
+        assert good.log_start_offset == good.log_end_offset
+        assert failed_tasks == {"log-housekeeping"}
         await manager.shutdown(clean=False)
 
     asyncio.run(main())
