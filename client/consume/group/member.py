@@ -263,6 +263,9 @@ class GroupMember:
         self._tasks.discard(task)
         if not task.cancelled() and (failure := task.exception()) is not None:
             logger.error("group_task_failed group=%s error=%r", self.group_id, failure, exc_info=failure)
+            error = KafkaError(f"the membership in group {self.group_id!r} has met an unexpected error: {failure!r}")
+            error.__cause__ = failure
+            self._act(self._machine.instruction_failed(error))
 
     def _arm(self) -> None:
         if self._timer is not None:

@@ -233,6 +233,12 @@ class MemberStateMachine:
             return []
         return self._fail(error)
 
+    def instruction_failed(self, error: KafkaError) -> Instructions:
+        """Handles an unexpected error, after which the answer to some instruction will never come."""
+        if self.state in (MemberState.UNJOINED, MemberState.FENCED):
+            return []
+        return self._fail(error)
+
     def sync_answered(
         self, attempt: int, error: ErrorCode, message: str, assignment: bytes, now_ms: int
     ) -> Instructions:
