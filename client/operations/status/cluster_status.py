@@ -29,6 +29,7 @@ DOWN: Final = "down"
 UNREACHABLE: Final = "unreachable"
 SHUTTING_DOWN: Final = "shutting down"
 _TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move time. Keep no real data in it"
+_NO_PERMISSION: Final = "you need Describe on the cluster to see its controllers and what its nodes report"
 _POLL_SECONDS: Final = 0.5
 _NOTHING_REPORTED: Final = ProblemList()
 
@@ -111,6 +112,7 @@ class ClusterStatus:
     registry_problems: tuple[str, ...] = ()  # why instances that should be running cannot serve
     bucket: BucketInfo | None = None
     observers: tuple[int, ...] = ()  # the controllers that run, but were not added to the quorum or were removed
+    may_describe_cluster: bool = True  # if not, the controllers and the reported problems are unknown
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -131,7 +133,7 @@ class ClusterStatus:
         problems += self.registry_problems
         reported = self.reported
         if self.active_controller is None:
-            problems.append("there is no active controller")
+            problems.append("there is no active controller" if self.may_describe_cluster else _NO_PERMISSION)
             reported = replace(reported, unheard_brokers=())  # to wait for them would not help
         if self.topics is None:
             return [*problems, "no broker responds", *fault_lines(reported)]
@@ -204,6 +206,7 @@ def cluster_status(
     is_test_cluster: bool = False,
     bucket: BucketInfo | None = None,
     observers: Iterable[int] = (),
+    may_describe_cluster: bool = True,
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -219,6 +222,7 @@ def cluster_status(
         is_test_cluster=is_test_cluster,
         bucket=bucket,
         observers=tuple(observers),
+        may_describe_cluster=may_describe_cluster,
     )
 
 

@@ -104,6 +104,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         is_test_cluster=newest.is_test_cluster,
         bucket=bucket_info(filter(None, (first, *responses))),
         observers=() if quorum is None else [node.controller_id for node in quorum.observers],
+        may_describe_cluster=newest.HasField("own_problems"),
     )
 
 

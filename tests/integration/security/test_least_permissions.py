@@ -107,6 +107,16 @@ def items(topic: str, **settings: Any) -> list[str]:
     return [row["item"] for row in pa.table(scan(topic, **settings)).to_pylist()]
 
 
+def test_the_status_does_not_take_a_missing_permission_for_lost_controllers(
+    secure_node: LocalCluster, tmp_path: Path
+) -> None:
+    user = User(secure_node, tmp_path, [])
+    output = klamm_as(user, "status", exit_code=1)
+    assert "Describe on the cluster" in output and "no active controller" not in output
+    secure_node.allow(user.name, "describe")
+    klamm_as(user, "status --wait")
+
+
 def test_setting_up_a_queue(secure_node: LocalCluster, admin: Admin, new_user: NewUser) -> None:
     user = new_user("Setting up a queue", without="jobs.ladder")
     output = klamm_as(user, "queues setup jobs", exit_code=1)
