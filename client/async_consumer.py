@@ -118,6 +118,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         :raises BadRecordError: the next record cannot be deserialized
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
+        :raises NoOffsetForPartitionError: a partition has no committed offset, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
         :raises WakeupError: `wakeup` was called
         :raises IllegalStateError: the consumer has neither topics nor partitions to read

@@ -118,6 +118,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :return: a dict with a list of records for each partition, in order. It is empty if none came in time.
         :raises BadRecordError: the next record cannot be deserialized
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
+        :raises NoOffsetForPartitionError: a partition has no committed offset, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
         :raises WakeupError: `wakeup` was called
         :raises IllegalStateError: the consumer has neither topics nor partitions to read
@@ -381,6 +382,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :param partition: a `TopicPartition`, or a (topic, number) tuple
         :param timeout_ms: the longest time to wait, in milliseconds. The default is `default_api_timeout_ms`.
         :raises KafkaTimeoutError: it could not be determined in time
+        :raises NoOffsetForPartitionError: the partition has no committed offset, and `auto_offset_reset` is "none"
         :raises IllegalStateError: the partition is not assigned to this consumer
         """
         return self._thread.run(self._of_core().position(partition, timeout_ms))
