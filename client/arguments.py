@@ -64,7 +64,13 @@ class CommonArguments(SecurityArguments, total=False):
     client_id: Annotated[str, _text("klamm")]
     """The name of the client for the brokers."""
     request_timeout_ms: Annotated[int, _integer(30_000, least=1)]
-    """How long to wait for the response to a request. Opening a connection may take a sixth of it, and at least 5 s."""
+    """How long to wait for the response to a request. The time starts again whenever a part of its records has crossed
+    the network. Opening a connection may take a sixth of it, and at least 5 s.
+    """
+    receive_buffer_bytes: Annotated[int | None, _optional(_integer(-1, least=-1))]
+    """How many bytes each broker may send per round trip. Raise it to fill a long link: 8 MiB allow 100 MB/s at 80 ms.
+    It takes up to that much memory per broker. None, -1 and smaller values leave it at 1 MiB.
+    """
     api_version: Annotated[str | tuple[int, ...] | None, Argument(None)]
     """Ignored. Programs for kafka-python and aiokafka use it to choose a version of Kafka's protocol."""
 
@@ -180,7 +186,9 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     fetch_max_wait_ms: Annotated[int, _integer(500)]
     """How long a broker waits for `fetch_min_bytes`."""
     fetch_max_bytes: Annotated[int, _integer(52_428_800, least=1)]
-    """The size of one response in bytes, and roughly how much the consumer keeps in memory."""
+    """The largest response in bytes, and roughly how much the consumer keeps in memory. The consumer starts with
+    256 KiB, and then asks for no more than the network carries in a few seconds.
+    """
     max_partition_fetch_bytes: Annotated[int, _integer(1_048_576, least=1)]
     """How many bytes a response may have for one partition."""
     check_crcs: Annotated[bool, _boolean(default=True)]

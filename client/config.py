@@ -54,6 +54,7 @@ class CommonConfig(Security):
     bootstrap_servers: tuple[BrokerAddress, ...]
     client_id: str
     request_timeout_ms: int
+    receive_buffer_bytes: int | None
 
 
 def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:

@@ -25,6 +25,9 @@ class RecordSource(RangeConsumer, Protocol):
     def api_timeout_ms(self) -> float:
         """How long to wait for the brokers."""
 
+    def is_receiving(self) -> bool:
+        """Returns True if records are known to be arriving that `poll_batch` cannot return yet."""
+
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
 

@@ -202,6 +202,9 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             offsets = self._checked(self._consumer.committed([ck.TopicPartition(*partition)], self._timeout_s))
         return None if offsets[partition] < 0 else offsets[partition]
 
+    def is_receiving(self) -> bool:
+        return False  # librdkafka does not tell, and drops a response itself after the same `socket.timeout.ms`
+
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         messages = self._messages(timeout_ms, _BATCH_RECORDS_MAX)
         if not messages:

@@ -17,6 +17,7 @@ from ..client import Admin, ConfigResource, ConfigResourceType, ConsumerRebalanc
 from ..client.arguments import CommonArguments
 from ..client.batch_consumer import BatchConsumer
 from ..client.consume.collector import without_collector
+from ..client.consume.consumer_base import is_receiving
 from ..client.consume.fetched_records import Polled
 from ..client.operations.reading import POLL_TO_END_MS, Offsets
 from ..client.strategies.assignors import AssignableMember, PartitionCounts
@@ -51,6 +52,9 @@ class Source(AbstractContextManager["Source"]):
 
     def __exit__(self, *exception: Any) -> None:
         self._consumer.__exit__(*exception)
+
+    def is_receiving(self) -> bool:
+        return is_receiving(self._consumer)
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         if not IS_COMPILED:
@@ -161,7 +165,7 @@ def read_ranges(
 
     :param advance: gets the number of offsets that each poll has passed
     :raises OffsetOutOfRangeError: records of a range have been deleted
-    :raises KafkaTimeoutError: no partition has advanced for the source's `api_timeout_ms`
+    :raises KafkaTimeoutError: nothing has arrived for the source's `api_timeout_ms`
     """
     positions = {partition: start for partition, (start, end) in ranges.items() if start < end}
     ends = {partition: end for partition, (_, end) in ranges.items()}
@@ -189,7 +193,7 @@ def read_ranges(
         if batch is not None and batch.num_rows:
             yield batch
 
-        if moved:
+        if moved or source.is_receiving():
             deadline = time.monotonic() + source.api_timeout_ms / 1000
         elif time.monotonic() > deadline:
             partition, offset = min(positions.items())

@@ -35,7 +35,7 @@ Options = tuple[tuple[str, Any], ...]
 
 # gRPC receives a whole message before Klamm can refuse it. So only responses may have a large batch, and producers send
 # one in pieces.
-_RESPONSE_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX + RECORD_BATCH_BYTES_MAX
+RESPONSE_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX + RECORD_BATCH_BYTES_MAX
 _UNCOMPRESSED: Final[Options] = (
     # gRPC decompresses nothing, because no budget would count the result. Old versions even check its size only at the
     # end. Klamm's own messages are never compressed; record batches may be.
@@ -46,7 +46,7 @@ _CHANNEL: Final[Options] = (
     *_UNCOMPRESSED,
     _REFUSES_COMPRESSION,
     ("grpc.max_send_message_length", GRPC_MESSAGE_BYTES_MAX),
-    ("grpc.max_receive_message_length", _RESPONSE_BYTES_MAX),
+    ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX),
     ("grpc.enable_http_proxy", 0),
     # A restarted pod has a new address. By default, gRPC tries the old one for 30 seconds.
     ("grpc.dns_min_time_between_resolutions_ms", 500),
@@ -116,7 +116,7 @@ _OBSERVER_OPTIONS: Final[Options] = (
 
 _SERVER: Final[Options] = (
     *_UNCOMPRESSED,
-    ("grpc.max_send_message_length", _RESPONSE_BYTES_MAX),
+    ("grpc.max_send_message_length", RESPONSE_BYTES_MAX),
     ("grpc.max_receive_message_length", GRPC_MESSAGE_BYTES_MAX),
     ("grpc.so_reuseport", 0),  # a port in use is an error, never a port shared
     # Peers ping every few seconds to notice a dead connection. Only a flood of pings ends the connection.

@@ -20,7 +20,8 @@ from ...proto.records.batch import HEADER_SIZE, parse_header
 AT_ONCE_MAX: Final = 3
 AT_ONCE_PER_USER_MAX: Final = 2
 ARRIVAL_SECONDS_MAX: Final = 60.0
-"""All pieces of a batch must arrive within this time once it has its memory, because others may wait for that."""
+"""Once a batch has its memory, each MiB of it must arrive within this time, because others may wait for that."""
+_ARRIVAL_STEP_BYTES: Final = 1024 * 1024
 
 
 def size_of(request: ProduceRequest) -> int:
@@ -94,12 +95,16 @@ async def pieces_of(
 async def joined(beginning: bytes, pieces: AsyncIterator[bytes]) -> bytes:
     parts = bytearray(beginning)  # a list of tiny pieces would take many times their size
     try:
-        async with asyncio.timeout(ARRIVAL_SECONDS_MAX):
+        async with asyncio.timeout(ARRIVAL_SECONDS_MAX) as limit:
+            timed_from = len(parts)
             async for piece in pieces:
                 parts += piece
+                if len(parts) - timed_from >= _ARRIVAL_STEP_BYTES:
+                    timed_from = len(parts)
+                    limit.reschedule(asyncio.get_running_loop().time() + ARRIVAL_SECONDS_MAX)
         return bytes(parts)
     except TimeoutError:
-        raise RequestTimedOutError(f"a large batch did not arrive within {ARRIVAL_SECONDS_MAX:g} s") from None
+        raise RequestTimedOutError(f"less than 1 MiB of a large batch arrived in {ARRIVAL_SECONDS_MAX:g} s") from None
     finally:
         parts.clear()  # a traceback would keep them
 

@@ -3,6 +3,7 @@
 gRPC has received a request before the broker sees it, so waiting would free nothing: one that does not fit is refused.
 Only a produce request that is known in advance can wait: its stream has announced it, or it has a call of its own.
 Compressed requests are decompressed here, when a method reads them. So that never happens before a login.
+The same goes for requests in pieces (`transport/pieces.py`): they are joined here, and counted while they grow.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ...transport.ended_calls import end_call, read_next, read_single
+from ...transport.pieces import PIECE_BYTES_KEY, Pace, PieceStream, is_frame
 from .client_memory import COPIES, GrpcConnection, GrpcMemory
 from .errors import Context, abort_with
 
@@ -42,6 +44,7 @@ _COMPRESSED: Final = (b"\x1f", b"\x78")
 valid, and the other would be a number in field 15, which no request has."""
 _PIECE_BYTES: Final = 1024
 """It grows to 1 MiB at most."""
+_SIZE_DIGITS_MAX: Final = 10
 
 
 class _Method(NamedTuple):
@@ -83,10 +86,22 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
                 is_single_produce=name in _SINGLE_PRODUCES,
             )
             self._methods[name] = method
+        piece_bytes = _piece_bytes_of(handler_call_details)
+        if piece_bytes is not None:
+            paced = _PacedCall(self._memory, method, piece_bytes)
+            return grpc.stream_stream_rpc_method_handler(paced.serve, paced.decode)
         call = _Call(self._memory, method)
         if method.handler.response_streaming:
             return grpc.stream_stream_rpc_method_handler(call.serve, call.decode, call.encode)
         return grpc.stream_unary_rpc_method_handler(call.serve, call.decode, call.encode)
+
+
+def _piece_bytes_of(call: grpc.HandlerCallDetails) -> int | None:
+    """Returns the size of the first pieces that the client wants, or None if it knows no pieces."""
+    for key, value in call.invocation_metadata or ():
+        if key == PIECE_BYTES_KEY and value.isdigit() and len(value) <= _SIZE_DIGITS_MAX:
+            return int(value)
+    return None
 
 
 class _Call:
@@ -142,11 +157,14 @@ class _Call:
         if not method.is_generator:
             return await method.behaviour(request, context)
         async for response in method.behaviour(request, context):
-            await context.write(response)
+            await self._write(context, response)
             del response  # an idle stream must not keep it
             if not method.keeps_responses:
                 self._release_response()
         return None
+
+    async def _write(self, context: Context, response: Any) -> None:
+        await context.write(response)
 
     async def _requests(self, context: Context) -> AsyncGenerator[Any]:
         announced_bytes = 0
@@ -172,14 +190,15 @@ class _Call:
 
         :raises ThrottlingQuotaExceededError: the request does not fit into the share of its user
         """
-        size = len(data)
-        connection = self._connection
-        connection.message_bytes += size
-        connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
-        if not self._fits(size):
+        self._count_received(len(data))
+        if not self._fits(len(data)):
             del data  # the traceback would keep it
             raise self._no_room()
         return self._decompress(data) if data.startswith(_COMPRESSED) and self._method.is_limited else self._parse(data)
+
+    def _count_received(self, size: int) -> None:
+        self._connection.message_bytes += size
+        self._connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
 
     async def _decompress(self, data: bytes) -> Any:
         """Counts the request while it grows. Those of one user take turns, so they get no more time by being many."""
@@ -253,3 +272,59 @@ class _Call:
         if self._request_bytes:
             self._release_request()
         self._release_response()
+
+
+class _PacedCall(_Call):
+    """A call whose client sends and takes large messages in pieces. Its method sees only complete ones."""
+
+    __slots__ = ("_is_joining", "_pace", "_pieces")
+
+    def __init__(self, memory: GrpcMemory, method: _Method, piece_bytes: int) -> None:
+        super().__init__(memory, method)
+        self._pace = Pace()
+        self._pace.note_receipt(piece_bytes, asyncio.get_running_loop().time())
+        self._is_joining = False
+        self._pieces: PieceStream | None = None  # while the method runs
+
+    async def _run_method(self, context: Context) -> None:
+        pieces = PieceStream(self._pace, context, GRPC_MESSAGE_BYTES_MAX, self._count_pieces)
+        self._pieces = pieces
+        try:
+            response = await super()._run_method(context)
+            if self._method.handler.response_streaming:
+                return
+            await self._write(context, response)
+            del response
+            # The client ends such a call. If the broker did, a receipt could fail, and gRPC would drop the rest.
+            self._is_joining = True
+            while pieces.has_sent_pieces and await context.read() is not grpc.aio.EOF:
+                pass
+        finally:
+            self._pieces = None  # it leads to the context, which leads back here
+
+    async def _write(self, _: Context, response: Any) -> None:
+        assert self._pieces is not None
+        await self._pieces.write(self.encode(response))
+
+    def decode(self, data: bytes) -> Any:
+        """Returns the request, or a coroutine for it if it needs further reads. Those get their frames as they are."""
+        if not self._is_joining and not is_frame(data):
+            return super().decode(data)
+        self._count_received(len(data))
+        return data if self._is_joining else self._join(data)
+
+    async def _join(self, data: bytes) -> Any:
+        self._is_joining = True
+        try:
+            request: Any = grpc.aio.EOF if self._pieces is None else await self._pieces.complete(data)
+            if request is grpc.aio.EOF:
+                return request
+            self._count_pieces(len(request))  # after a receipt, it may have come in one piece
+            return self._parse(request)
+        finally:
+            self._is_joining = False
+            request = data = b""  # a traceback would keep them
+
+    def _count_pieces(self, held_bytes: int) -> None:
+        if not self._fits(held_bytes):
+            raise self._no_room()

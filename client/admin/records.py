@@ -25,7 +25,7 @@ _WAIT_MS: Final = 3000
 """How long a leader waits for its followers. Short, so that a leader that hangs is noticed; the call is repeated."""
 _CALL_MARGIN_MS: Final = 2000
 _EARLIEST_LOCAL: Final = -4
-_PIECE_BYTES: Final = 4 * 1024 * 1024
+_PIECE_BYTES: Final = 1024 * 1024
 REASONS: Final = {
     ErrorCode.POLICY_VIOLATION: "the topic is compacted; records can be deleted only if cleanup.policy includes delete",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "the records of an internal topic cannot be deleted",

@@ -241,6 +241,14 @@ class ConsumerBase:
         return max_records
 
 
+def is_receiving(consumer: ConsumerBase) -> bool:
+    """Returns True if records are arriving that `poll` cannot return yet, as a large batch does on a narrow link.
+
+    Readers that give up after a time without records must ask this first.
+    """
+    return consumer._of_core().cluster.channels.is_transferring
+
+
 def abandon(core: ConsumerCore) -> None:
     """Starts to close a consumer that the garbage collector has found. It can run in any thread, so it does not wait.
 

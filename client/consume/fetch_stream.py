@@ -3,6 +3,8 @@
 The broker remembers each partition until it has sent records or an error for it, so requests name only what has
 changed. Responses come in the order of the requests, so the stream knows which position each result was read for. It
 drops the result if that position has moved since.
+
+Each request asks for no more than the link carries in a few seconds, which `Pace` in transport/pieces.py measures.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import grpc
 import grpc.aio
@@ -31,6 +33,7 @@ from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, TopicPartition
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
+from ..network.paced_call import PacedCall
 from ..network.transport import translate
 from .positions import PartitionPosition
 
@@ -123,7 +126,7 @@ class FetchStream:
         return position.fetching == self.broker_id and not position.is_dropped
 
     def waited_ms(self, now_ms: int) -> int:
-        """Returns how long the stream has been waiting for a login, a response or its end. Returns 0 if it is idle."""
+        """Returns how long the stream has waited for a login, a part of a response or its end; 0 if it is idle."""
         return now_ms - self._waits_since_ms if self._unanswered or not self._is_open else 0
 
     def results_of(self, response: FetchResponse) -> list[tuple[PartitionPosition, PartitionFetchResponse, bytes]]:
@@ -167,7 +170,7 @@ class FetchStream:
         finally:
             del self.task  # its traceback leads back here, and that cycle would keep the call and its socket open
 
-    async def _open(self) -> Any:
+    async def _open(self) -> PacedCall:
         cluster = self._cluster
         address = cluster.cache.address_of(self.broker_id)
         if address is None:
@@ -177,9 +180,15 @@ class FetchStream:
             await cluster.call_broker(self.broker_id, "GetMetadata", MetadataRequest(), _LOGIN_MS_MAX)
         self._renew_at_s = cluster.channels.renew_at_s(address)
         self._is_open = True
-        return cluster.channels.stub(address).FetchStream(wait_for_ready=False)
+        call: PacedCall = cluster.channels.stub(address).FetchStream(
+            on_progress=self._note_progress, wait_for_ready=False
+        )
+        return call
 
-    async def _exchange(self, call: Any) -> None:
+    def _note_progress(self) -> None:
+        self._waits_since_ms = self._cluster.clock.monotonic_ms()
+
+    async def _exchange(self, call: PacedCall) -> None:
         clock = self._cluster.clock
         renewal = None
         if self._renew_at_s < math.inf:
@@ -187,7 +196,7 @@ class FetchStream:
         writer = start_task(self._write(call), name="fetch-writer")
         try:
             while (response := await call.read()) is not grpc.aio.EOF:
-                self._waits_since_ms = clock.monotonic_ms()
+                self._note_progress()
                 self.answered_at_ms = clock.wall_ms()
                 self._request_due.set()
                 self._on_response(self, response)
@@ -205,7 +214,7 @@ class FetchStream:
         self._is_open = False
         self._request_due.set()
 
-    async def _write(self, call: Any) -> None:
+    async def _write(self, call: PacedCall) -> None:
         broker_waits = self._settings.max_wait_ms >= _EMPTY_WAIT_MS and self._settings.min_bytes > 0
         with suppress(grpc.RpcError, asyncio.InvalidStateError):  # the call has ended, and its reader learns why
             while True:
@@ -220,11 +229,12 @@ class FetchStream:
                     return
                 unanswered_max = _UNANSWERED_MAX if self._has_new_partitions else 1
                 if self._wanted and len(self._unanswered) < unanswered_max:
-                    await call.write(self._next_request())
+                    await call.write(self._next_request(call.pace.response_bytes))
 
-    def _next_request(self) -> FetchRequest:
+    def _next_request(self, response_bytes: int) -> FetchRequest:
         request = FetchRequest()
         request.CopyFrom(self._settings)
+        request.max_bytes = min(request.max_bytes, max(response_bytes, request.min_bytes))
         # End the wait before the login is renewed. Otherwise it would restart on each new stream, and could hold
         # records back forever.
         until_renewal_ms = max(0.0, self._renew_at_s - self._loop.time()) * 1000

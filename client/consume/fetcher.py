@@ -429,6 +429,6 @@ class Fetcher:
         for stream in tuple(self._streams.values()):
             if stream.waited_ms(now_ms) > self._config.fetch_max_wait_ms + self._config.request_timeout_ms:
                 stream.task.cancel()
-                self._on_ended(stream, RequestTimedOutError("no response in time"))
+                self._on_ended(stream, RequestTimedOutError("nothing arrived in time; the broker or the network hangs"))
         self._metadata.want_if_old(self._config.metadata_max_age_ms, stalled=stalled)
         self.wake_here()

@@ -25,6 +25,7 @@ from ...proto.errors import (
     UnsupportedSaslMechanismError,
 )
 from ...transport.cancellation import end_tasks
+from ...transport.channels import window_for
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
@@ -86,9 +87,9 @@ class ClusterClient:
         self.cache = MetadataCache()
         self.clock = clock or SystemClock()
         self.random = random or Random()
-        self.channels = Channels(
-            config.client_id, config, max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE), config.kind
-        )
+        setup_timeout_ms = max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE)
+        window_bytes = window_for(config.receive_buffer_bytes or 0)
+        self.channels = Channels(config.client_id, config, setup_timeout_ms, config.kind, window_bytes)
         self.waits = WaitLog(self.clock.monotonic_ms)
         self.timeouts = GrowingTimeouts()
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
@@ -207,7 +208,7 @@ class ClusterClient:
                     pending, timeout=PATIENCE_MS / 1000, return_when=asyncio.FIRST_COMPLETED
                 )
                 if not done:
-                    self.waits.failed(CLUSTER, f"no broker responds at {', '.join(map(str, candidates))}", at_once=True)
+                    self._report_no_metadata(f"no broker responds at {', '.join(map(str, candidates))}")
                 result = _outcome(done, errors)
                 if result is not None:
                     self._last_answered, response = result
@@ -230,8 +231,14 @@ class ClusterClient:
             # With cached brokers the client has been let in before, and may be again.
             if isinstance(error, _NOT_LET_IN) and not self.cache.brokers:
                 raise error
-        self.waits.failed(CLUSTER, message, at_once=True)
+        self._report_no_metadata(message)
         raise NodeNotReadyError(message)
+
+    def _report_no_metadata(self, reason: str) -> None:
+        if self.channels.is_transferring:  # a broker evidently responds, and the metadata waits behind the records
+            logger.debug("metadata_late_on_busy_link reason=%s", reason)
+        else:
+            self.waits.failed(CLUSTER, reason, at_once=True)
 
     async def _switch_to_grpc_ports(self) -> bool:
         """Replaces bootstrap servers for Kafka clients with their gRPC addresses. Returns whether they have changed."""

@@ -24,7 +24,13 @@ import grpc
 import grpc.aio
 
 from ... import __version__
-from ...proto.broker_pb2 import DESCRIPTOR, MetadataRequest, ProduceResponse
+from ...proto.broker_pb2 import (
+    AppendCopyResponse,
+    FetchResponse,
+    MetadataRequest,
+    ProduceResponse,
+    ReadSetAsideResponse,
+)
 from ...proto.broker_pb2_grpc import BrokerStub
 from ...proto.errors import (
     ErrorCode,
@@ -36,9 +42,9 @@ from ...proto.errors import (
     UnsupportedVersionError,
     error_for,
 )
-from ...proto.records_pb2_grpc import RecordsStub
+from ...proto.records_pb2 import TakeJobsResponse
 from ...transport.cancellation import end_tasks
-from ...transport.channels import client_channel, error_number
+from ...transport.channels import WINDOW_BYTES, client_channel, error_number
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.real_time import is_wall_time_faked
 from ..security import Security
@@ -46,11 +52,24 @@ from ..structs import BrokerAddress
 from .fork import GrpcUser, check_fork
 from .green_threads import refuse_green_threads
 from .login import ClientLogin, LoggedInStub
+from .paced_call import PacedMethod
 from .poller_errors import ignore_harmless_poller_errors
 
 Response = TypeVar("Response")
 
-_PRODUCE_STREAM: Final = f"/{DESCRIPTOR.services_by_name['Broker'].full_name}/ProduceStream"
+_PACED_STREAMS: Final = {
+    "/klamm.v1.Broker/ProduceStream": ProduceResponse,
+    "/klamm.v1.Broker/FetchStream": FetchResponse,
+    "/klamm.records.v1.Records/TakeJobs": TakeJobsResponse,
+}
+_PACED_SINGLES: Final = {
+    "/klamm.v1.Broker/Fetch": FetchResponse,
+    "/klamm.v1.Broker/AppendCopy": AppendCopyResponse,
+    "/klamm.v1.Broker/AppendLargeCopy": AppendCopyResponse,
+    "/klamm.v1.Broker/ReadSetAside": ReadSetAsideResponse,
+}
+"""These two have the calls that carry records, with the types of their responses."""
+_TRANSFER_PAUSE_S_MAX: Final = 5.0
 _NOT_CONNECTED: Final = re.compile(
     r"^failed to connect to all addresses; last error: \w+: \S+: (Failed to connect to remote host: )?"
 )
@@ -79,6 +98,7 @@ class Channels:
         security: Security | None = None,
         setup_timeout_ms: int = SETUP_TIMEOUT_MS,
         kind: str = "client",
+        window_bytes: int = WINDOW_BYTES,
     ) -> None:
         """Prepares the channels, without connecting yet.
 
@@ -90,6 +110,8 @@ class Channels:
         self.user: Final = GrpcUser(f"the {kind} with client_id={client_id!r}")
         self._client_id = client_id
         self.setup_timeout_ms: Final = setup_timeout_ms
+        self._window_bytes = window_bytes
+        self._transfers = _Transfers()
         self._certificates = None if security is None else security.certificates()
         self._login = ClientLogin(security) if security is not None and security.logs_in else None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
@@ -103,6 +125,14 @@ class Channels:
     @property
     def logs_in(self) -> bool:
         return self._login is not None
+
+    @property
+    def is_transferring(self) -> bool:
+        """True if a piece of a large message has just crossed a link. Any thread may ask.
+
+        The client then has a reason to wait, and if its other calls are late, the brokers may not be to blame.
+        """
+        return self._transfers.is_under_way()
 
     def renew_at_s(self, address: BrokerAddress) -> float:
         """See `ClientLogin.renew_at_s`; never for a client without a login."""
@@ -123,8 +153,9 @@ class Channels:
         return stub.login
 
     def stub(self, address: BrokerAddress) -> Any:
-        """Returns the Broker service at an address. Its ProduceStream accepts requests as bytes, see
-        `produce_message.py`. It also has TakeJobs of the Records service.
+        """Returns the Broker service at an address. It also has TakeJobs of the Records service.
+
+        The calls that carry records are those of `paced_call.py`.
         """
         check_fork()
         address = self.destination(address)
@@ -140,12 +171,12 @@ class Channels:
                 version,
                 certificates=self._certificates,
                 setup_timeout_ms=self.setup_timeout_ms,
+                window_bytes=self._window_bytes,
             )
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
-            stub.ProduceStream = channel.stream_stream(
-                _PRODUCE_STREAM, response_deserializer=ProduceResponse.FromString
-            )
-            stub.TakeJobs = RecordsStub(channel).TakeJobs  # type: ignore[no-untyped-call,unused-ignore]
+            for path, response_type in (_PACED_STREAMS | _PACED_SINGLES).items():
+                method = PacedMethod(channel, path, response_type, self._transfers.note_progress)
+                setattr(stub, path.rpartition("/")[2], method.stream if path in _PACED_STREAMS else method.single)
             if self._login is not None:
                 stub = LoggedInStub(stub, self._login)
             connection = self._channels[address] = (channel, stub)
@@ -157,6 +188,21 @@ class Channels:
         for channel, _ in channels.values():
             await channel.close(None)
         self.user.disconnect()
+
+
+class _Transfers:
+    """When a client last saw a piece cross a link. The stubs refer to this, and not to their `Channels` in a cycle."""
+
+    def __init__(self) -> None:
+        self._progress_at_s = -math.inf
+        self._now_s: Callable[[], float] = lambda: 0.0
+
+    def note_progress(self) -> None:
+        self._now_s = asyncio.get_running_loop().time
+        self._progress_at_s = self._now_s()
+
+    def is_under_way(self) -> bool:
+        return self._now_s() - self._progress_at_s < _TRANSFER_PAUSE_S_MAX
 
 
 async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:

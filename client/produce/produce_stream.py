@@ -1,7 +1,8 @@
 """The produce stream to one broker. Many requests can be in flight; responses are matched to them by id.
 
 If the stream breaks, or a request has no response after `request_timeout_ms`, the whole stream is abandoned. The
-outcome of all requests on it is then unknown (rule 16). The next request opens a new stream.
+outcome of all requests on it is then unknown (rule 16). The next request opens a new stream. While the oldest request
+is still on its way to the broker, that time starts again whenever the broker confirms a piece or an earlier request.
 
 A broker ends a stream with the login that it was opened with. So some time before, the client logs in again, waits for
 the responses on the old stream, and continues with a new one. If the login ends earlier, or the broker is too far
@@ -105,7 +106,8 @@ class ProduceStream:
         self._login_began_ms: int | None = None
         self._without_acks = False
         self._must_announce = True  # until a response on the open call says otherwise
-        self._answered_at_ms = 0
+        self._progress_at_ms = 0  # when the oldest request last came closer to the broker
+        self._highest_answered_id = 0
         self._now_s = asyncio.get_running_loop().time
         self._reader: asyncio.Task[None] | None = None
         self._requests: dict[int, SentRequest] = {}
@@ -121,7 +123,7 @@ class ProduceStream:
     def waits_since_ms(self) -> int | None:
         """Since when the broker owes a response, to a request or to a login; None if it owes none."""
         oldest = self.oldest_sent_at_ms
-        return self._login_began_ms if oldest is None else oldest
+        return self._login_began_ms if oldest is None else max(oldest, self._progress_at_ms)
 
     @property
     def gathers_until_ms(self) -> int:
@@ -190,11 +192,9 @@ class ProduceStream:
         return f"{error} (broker {self.broker_id} at {self._destination})"
 
     def check_timeout(self, now_ms: int, timeout_ms: int) -> None:
-        """Abandons the stream if its oldest request has waited too long. With acks=0: since the last response."""
+        """Abandons the stream if its oldest request has waited too long without progress."""
         oldest = self.oldest_sent_at_ms
-        if oldest is not None and self._without_acks:
-            oldest = max(oldest, self._answered_at_ms)
-        if oldest is not None and now_ms - oldest > timeout_ms:
+        if oldest is not None and now_ms - max(oldest, self._progress_at_ms) > timeout_ms:
             self.break_off(RequestTimedOutError(f"broker {self.broker_id} did not respond within {timeout_ms} ms"))
 
     async def close(self) -> None:
@@ -215,7 +215,12 @@ class ProduceStream:
 
     def _open(self, address: BrokerAddress) -> Any:
         self._renew_at_s = self._channels.renew_at_s(address)
-        return self._channels.stub(address).ProduceStream(wait_for_ready=False)
+        return self._channels.stub(address).ProduceStream(on_progress=self._note_progress, wait_for_ready=False)
+
+    def _note_progress(self) -> None:
+        # Once a later request has its response, the oldest one has arrived, and the link no longer explains its delay.
+        if self._without_acks or next(iter(self._requests), 0) > self._highest_answered_id:
+            self._progress_at_ms = self._clock.monotonic_ms()
 
     def _use(self, call: Any, address: BrokerAddress) -> None:
         self._call = call
@@ -312,8 +317,8 @@ class ProduceStream:
         if sent is None:
             return
         self._must_announce = response.wants_announcements
-        if self._without_acks:
-            self._answered_at_ms = self._clock.monotonic_ms()
+        self._highest_answered_id = max(self._highest_answered_id, response.request_id)
+        self._note_progress()
         results: Results = []
         for result in response.partitions:
             entry = sent.batches.pop(TopicPartition(result.topic, result.partition), None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Self, cast
@@ -15,6 +16,7 @@ from ...proto.broker_pb2 import MetadataRequest
 from ...proto.errors import KafkaError, NetworkError, RequestTimedOutError
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
+from ..network.system_clock import SystemClock
 from ..network.transport import Channels, translate
 from ..network.transport import call as single_call
 from ..structs import BrokerAddress
@@ -23,11 +25,12 @@ from ..structs import BrokerAddress
 class JobStream:
     """A stream that has joined the group. It lives on one event loop."""
 
-    def __init__(self, call: Any, address: BrokerAddress, subscription: pb.Subscription, log_in_at_s: float) -> None:
+    def __init__(self, stub: Any, address: BrokerAddress, subscription: pb.Subscription, log_in_at_s: float) -> None:
         self.address = address
         self.subscription = subscription
         self.log_in_at_s = log_in_at_s  # before its login ends, by the event loop's clock
-        self._call = call
+        self.progress_at_ms = -math.inf  # when a piece of a large response last arrived
+        self._call = stub.TakeJobs(on_progress=self._note_progress, wait_for_ready=False)
         self._requests: asyncio.Queue[pb.TakeJobsRequest | None] = asyncio.Queue()
         self._abort_error: KafkaError | None = None
 
@@ -42,7 +45,7 @@ class JobStream:
         stub = channels.stub(address)
         if channels.logs_in:  # unlike a stream, a single call logs in if that is due, and again if it is refused
             await single_call(stub.GetMetadata, MetadataRequest(), timeout_ms)
-        stream = cls(stub.TakeJobs(wait_for_ready=False), address, subscription, _next_login_s(channels, address))
+        stream = cls(stub, address, subscription, _next_login_s(channels, address))
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 with suppress(grpc.RpcError, asyncio.InvalidStateError):  # reading tells why
@@ -50,6 +53,7 @@ class JobStream:
                 await stream._read()  # the first response confirms that the consumer has joined
         except BaseException as error:
             stream._call.cancel()
+            stream._call = None  # it refers back to the stream, and that cycle would keep the connection open
             if isinstance(error, TimeoutError):
                 raise RequestTimedOutError(f"{address} did not let the consumer join in time") from None
             raise
@@ -92,6 +96,9 @@ class JobStream:
             self._call.cancel()
             await end_tasks(writer)
             self._call = None  # it would keep the connection open until the next garbage collection
+
+    def _note_progress(self) -> None:
+        self.progress_at_ms = SystemClock().monotonic_ms()
 
     async def _read(self) -> pb.TakeJobsResponse:
         try:

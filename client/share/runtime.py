@@ -189,7 +189,7 @@ class ShareRuntime:
         timeout_ms = self.config.request_timeout_ms
         check_at_ms = math.inf
         for session, stream in self._streams.items():
-            deadline_ms = session.waits_since_ms + timeout_ms
+            deadline_ms = self._waits_since_ms(session) + timeout_ms
             if deadline_ms <= now_ms:
                 stream.abort(RequestTimedOutError(f"{stream.address} did not respond within {timeout_ms} ms"))
             else:
@@ -197,6 +197,10 @@ class ShareRuntime:
             if session is not self._core.current and session.is_idle:
                 stream.leave()
         return check_at_ms
+
+    def _waits_since_ms(self, session: Session) -> float:
+        """Returns since when the broker owes a result. On a narrow link, results wait behind jobs that still arrive."""
+        return max(session.waits_since_ms, self._streams[session].progress_at_ms)
 
     def _set_timer(self, at_ms: float, now_ms: int) -> None:
         if self._timer is not None:
@@ -247,7 +251,7 @@ class ShareRuntime:
                         if session is self._core.current:
                             self._core.retire(self._now_ms())
                         held = session.held()
-                        waited_ms = max(0, self._now_ms() - session.waits_since_ms)
+                        waited_ms = max(0, self._now_ms() - self._waits_since_ms(session))
                     if not held:
                         return
                     async with asyncio.timeout((self.config.request_timeout_ms - waited_ms) / 1000):

@@ -17,6 +17,10 @@ import grpc
 import grpc.aio
 from harness.fake_group_coordinator import FakeGroupCalls, FakeGroups
 from harness.fake_transactions import FakeTransactionCalls, FakeTransactions
+from klamm.broker.replication.large_responses import LargeResponses
+from klamm.broker.rpc.client_memory import GrpcMemory
+from klamm.broker.rpc.memory_guard import MemoryGuard
+from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import broker_pb2_grpc, command_pb2, controller_pb2
 from klamm.proto.controller_pb2 import BrokerDisk
@@ -24,6 +28,7 @@ from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.records.batch import check_produced_batch, parse_header, set_offset_and_epoch
 from klamm.proto.records.transaction_marker import TransactionMarker, encode_marker
 from klamm.transport.channels import broker_server
+from klamm.transport.ended_calls import read_next
 
 MESSAGE_BYTES_MAX = 1_048_588
 
@@ -283,7 +288,7 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self._server: Any = None
 
     async def start(self) -> None:
-        self._server = broker_server()
+        self._server = broker_server(MemoryGuard(GrpcMemory(LargeResponses(SystemClock()))))
         broker_pb2_grpc.add_BrokerServicer_to_server(self, self._server)
         self.port = self._server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self._server.start()
@@ -410,10 +415,10 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self, requests: AsyncIterator[pb.FetchRequest], context: Any
     ) -> AsyncIterator[pb.FetchResponse]:
         wanted: dict[tuple[str, int], pb.PartitionFetchRequest] = {}
-        upcoming = asyncio.ensure_future(context.read())
+        upcoming = asyncio.ensure_future(read_next(context))
         context.add_done_callback(lambda _: upcoming.cancel())
         while (request := await upcoming) is not grpc.aio.EOF:
-            upcoming = asyncio.ensure_future(context.read())
+            upcoming = asyncio.ensure_future(read_next(context))
             for entry in (*request.forgotten, *request.partitions):
                 wanted.pop((entry.topic, entry.partition), None)
             wanted.update({(entry.topic, entry.partition): entry for entry in request.partitions})

@@ -28,6 +28,7 @@ from ....proto.errors import (
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
+from ...consume.consumer_base import is_receiving
 from ...queue_settings import TAKES_DEAD_LETTERS
 from ...structs import SCHEMAS_TOPIC, ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from ..offset_reset import SHARE
@@ -571,7 +572,7 @@ async def read_range(
             left.discard(damaged)
             consumer.pause(damaged)
         else:
-            if polled:
+            if polled or is_receiving(consumer):
                 moved_s = monotonic()
             else:  # perhaps for ever
                 await _check_exists(admin, topic)

@@ -13,6 +13,7 @@ from ....proto.errors import KafkaError, KafkaTimeoutError, OffsetOutOfRangeErro
 from ....proto.identifiers import TopicPartition
 from ....proto.records.codec import DecodedRecord
 from ...async_consumer import AsyncConsumer
+from ...consume.consumer_base import is_receiving
 from ...structs import TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
 
@@ -83,7 +84,7 @@ async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, 
                 left.discard(partition)
                 consumer.pause(partition)
                 moved_s = monotonic()
-        _check_silence(moved_s)
+        moved_s = _check_silence(consumer, moved_s)
     return by_partition
 
 
@@ -93,20 +94,24 @@ async def _have_diverged(consumer: AsyncConsumer, lasts: Mapping[TopicPartition,
     consumer.assign(list(lasts))
     for partition, (last, leader_epoch) in lasts.items():
         consumer.seek(partition, last.offset + 1, leader_epoch)
-    began_s = monotonic()
+    moved_s = monotonic()
     try:
         while any(consumer.highwater(partition) is None for partition in lasts):
             await consumer.poll(_POLL_MS, 1)
             consumer.pause(*(partition for partition in lasts if consumer.highwater(partition) is not None))
-            _check_silence(began_s)
+            moved_s = _check_silence(consumer, moved_s)
     except OffsetOutOfRangeError:
         return True
     return False
 
 
-def _check_silence(since_s: float) -> None:
+def _check_silence(consumer: AsyncConsumer, since_s: float) -> float:
+    """Returns since when nothing has arrived, and raises KafkaTimeoutError if that is too long."""
+    if is_receiving(consumer):
+        return monotonic()
     if monotonic() - since_s > SILENT_S_MAX:
         raise KafkaTimeoutError(f"a leader has sent nothing for {SILENT_S_MAX} s")
+    return since_s
 
 
 def content_of(record: Any) -> tuple[object, ...]:

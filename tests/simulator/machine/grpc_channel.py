@@ -82,8 +82,9 @@ class SimulatedChannel:
         self, path: str, requests: bool, responses: bool, codec: tuple[Any, ...], options: dict[str, Any]
     ) -> Callable[..., Call]:
         given = dict(zip(("request_serializer", "response_deserializer"), codec, strict=False)) | options
-        # Without a serializer, requests are bytes already.
-        serializer, deserializer = given.get("request_serializer") or bytes, given["response_deserializer"]
+        # Without these functions, messages are bytes.
+        serializer = given.get("request_serializer") or bytes
+        deserializer = given.get("response_deserializer") or bytes
 
         def begin(request: Any = None, *, timeout: float | None = None, metadata: Any = (), **_: Any) -> Call:
             if self._closed:

@@ -27,6 +27,10 @@ class Source:
     """Returns three offsets of each partition in a poll."""
 
     api_timeout_ms = 1000
+
+    def is_receiving(self) -> bool:
+        return False
+
     restores: tuple[Restore, ...] = ()
 
     def __init__(self, *logs: Log) -> None:

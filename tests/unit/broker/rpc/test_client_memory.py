@@ -27,6 +27,7 @@ from klamm.broker.rpc.produce_stream import ProduceStream
 from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
 from klamm.transport.channels import broker_server, client_channel, open_port
+from klamm.transport.pieces import PIECE_BYTES_KEY, is_frame
 
 ECHO, WAIT, LARGE, STREAM = (f"/klamm.v1.Broker/{name}" for name in ("Echo", "Wait", "Large", "ProduceStream"))
 OTHER = "127.0.0.2"
@@ -394,3 +395,18 @@ def test_no_request_begins_like_a_compressed_one() -> None:
         for method in service.methods:
             field = method.input_type.fields_by_number.get(15)
             assert field is None or field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE), method.name
+
+
+def test_the_pieces_of_an_unfinished_request_count_against_the_budget() -> None:
+    async def test(served: Served) -> None:
+        served.memory.requests.limit = 200_000
+        call = (await served.channel()).stream_stream(STREAM)(metadata=((PIECE_BYTES_KEY, "10000"),))
+        await call.write(b"\x00" + (1_000_000).to_bytes(4))
+        await call.write(b"\x01" + bytes(50_000))
+        assert is_frame(await call.read())  # a receipt
+        assert served.memory.requests.total == 50_000
+        await call.write(b"\x01" + bytes(200_000))
+        assert await call.code() is not grpc.StatusCode.OK
+        assert "too much memory" in await call.details()
+
+    run(test)

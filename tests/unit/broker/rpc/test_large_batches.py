@@ -188,3 +188,17 @@ def test_a_large_batch_is_read_only_when_there_is_memory_for_it() -> None:
         assert found.offset == 1
 
     simulated(test)
+
+
+@pytest.mark.parametrize(("piece_bytes", "arrives"), [(1024 * 1024, True), (1024, False)])
+def test_a_slow_batch_keeps_its_turn_unless_it_only_trickles(piece_bytes: int, arrives: bool) -> None:
+    async def pieces() -> AsyncIterator[bytes]:
+        for _ in range(5):
+            await asyncio.sleep(large_batches.ARRIVAL_SECONDS_MAX - 1)
+            yield bytes(piece_bytes)
+
+    async def main(_: VirtualLoop) -> None:
+        [outcome] = await asyncio.gather(large_batches.joined(b"", pieces()), return_exceptions=True)
+        assert isinstance(outcome, bytes if arrives else RequestTimedOutError)
+
+    run_virtual(main)
