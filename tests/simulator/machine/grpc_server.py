@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from types import SimpleNamespace
 from typing import Any, Final, NamedTuple, NoReturn
 
 import grpc
 import grpc.aio
 from google.protobuf.message import Message
+from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
+from klamm.transport.pieces import PIECE_BYTES_KEY, Pace, PieceStream
 from simulator.machine.network import End, Network
 from simulator.machine.process import Process
 
@@ -186,6 +189,10 @@ class ServerCall:
         self._callbacks: list[Callable[[Any], None]] = []
         self._gone = False  # the client has disconnected
         self._over = False  # the handler has ended
+        self._pieces: PieceStream | None = None
+        if PIECE_BYTES_KEY in dict(metadata):  # a real broker does this in an interceptor, and here there are none
+            frames = SimpleNamespace(read=self._read_frame, write=self._write_frame)
+            self._pieces = PieceStream(Pace(), frames, GRPC_MESSAGE_BYTES_MAX, lambda _: None)
 
     def takes_one(self, request: bytes) -> None:
         """The call's only request came with the call itself."""
@@ -256,8 +263,12 @@ class ServerCall:
             return
         if isinstance(response, Awaitable):
             response = await response
-        if not handler.response_streaming:
+        if handler.response_streaming:
+            return
+        if self._pieces is None:
             self._response = encoded(handler.response_serializer, response)
+        else:
+            await self.write(response)
 
     async def _iterate(self) -> AsyncIterator[Any]:
         while (request := await self.read()) is not grpc.aio.EOF:
@@ -266,19 +277,28 @@ class ServerCall:
     # --- methods of grpc.aio.ServicerContext -----------------------------------------------------------------
 
     async def read(self) -> Any:
+        data = await self._read_frame()
+        if self._pieces is not None:
+            data = await self._pieces.complete(data)
+        deserializer = self._handler.request_deserializer
+        return data if deserializer is None or data is grpc.aio.EOF else deserializer(data)
+
+    async def _read_frame(self) -> Any:
         while not self._requests:
             if self._half_closed:
                 return grpc.aio.EOF
             await self._bell.next()
-        deserializer = self._handler.request_deserializer
-        data = self._requests.popleft()
-        return data if deserializer is None else deserializer(data)
+        return self._requests.popleft()
 
     async def write(self, response: Any) -> None:
+        data = encoded(self._handler.response_serializer, response)
+        await (self._write_frame(data) if self._pieces is None else self._pieces.write(data))
+
+    async def _write_frame(self, data: bytes) -> None:
         if self._gone:
             raise grpc.aio.InternalError("Failed grpc_call_start_batch: the client is gone")
         self._initial_sent = True  # with the first message
-        self._end.send(("message", self._number, encoded(self._handler.response_serializer, response)))
+        self._end.send(("message", self._number, data))
         await asyncio.sleep(0)
 
     async def send_initial_metadata(self, metadata: Any) -> None:
