@@ -148,7 +148,7 @@ class UnsentResponses(Budget[Receiver]):
             asyncio.get_running_loop().call_later(_STALL_CHECK_SECONDS, self._check_stalls)
             self._close_stalled(self._user_of, tolerated_bytes=self.limit // 4)
             # When other users leave little free, even a small stalled connection stops all others of its own user.
-            for user in self._waiting:
+            for user in tuple(self._waiting):  # closing a connection may give a turn, which changes the order
                 self._close_stalled(self.holders_of(user), tolerated_bytes=self.limit - self.total - 1)
             self.settle()
 

@@ -188,3 +188,19 @@ def test_a_kafka_fetch_gets_no_records_until_memory_is_free(tmp_path: Path) -> N
             assert partitions_of(response)[0].records == batch
 
     run_as_a_broker_does(main())
+
+
+def test_closing_a_stalled_connection_may_give_its_user_a_turn_at_once() -> None:
+    async def main() -> None:
+        errors: list[object] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+        unsent = UnsentResponses()
+        for number in range(7):
+            hold(unsent, f"user-{number}", 4 * MIB)
+        stalled = hold(unsent, "ann", 3 * MIB, is_reading=False)
+        stalled.abort.side_effect = lambda _: unsent.settle()  # as a Kafka connection does
+        await unsent.wait_for_turn("ann")
+        stalled.abort.assert_called_once()
+        assert errors == []
+
+    run_as_a_broker_does(main())
