@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -126,9 +127,18 @@ async def _restart_after_errors(
         try:
             await work()
             return
+        except asyncio.CancelledError as cancellation:
+            if task.cancelling():
+                raise
+            # Nobody wants this task to end. gRPC raises this too, for a call whose channel was closed.
+            failure = RuntimeError("something that the task was waiting for was cancelled")
+            failure.__cause__ = cancellation
+            report_failure(failure, name=name, subject=subject)
         except Exception as error:  # the outermost loop of the task
             if stops_at_assertions and isinstance(error, AssertionError):
                 raise
+            if sys.version_info < (3, 13) and isinstance(error, ExceptionGroup):
+                task.uncancel()  # a failing TaskGroup cancels its own task, and these versions may not take that back
             report_failure(error, name=name, subject=subject)
         if task.cancelling():  # the error has taken the place of a cancellation; see cancellation.py
             return

@@ -21,7 +21,7 @@ from ...cluster.clock import Clock
 from ...proto.controller_pb2 import ReportStallRequest
 from ...proto.controller_pb2_grpc import ControllerStub
 from ...proto.identifiers import BrokerId
-from ...transport.background import report_failure
+from ...transport.background import RESTART_PAUSE_MS_MAX, report_failure
 from ...transport.channels import blocking_controller_channel
 from ...transport.node_network import NodeNetwork
 from .lifecycle import SentHeartbeat
@@ -31,6 +31,7 @@ _LATE_INTERVALS: Final = 1.5
 _PAUSE_INTERVALS: Final = 0.5
 _FIRST_LOOK_S: Final = 0.5
 _REPORT_TIMEOUT_S: Final = 2.0
+_RESTART_PAUSE_S: Final = RESTART_PAUSE_MS_MAX / 1000
 
 
 class StallWatch:
@@ -73,10 +74,12 @@ class StallWatch:
             self._thread.join()
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
-        try:
-            self._watch()
-        except Exception as error:  # noqa: BLE001 - the outermost frame of the thread
-            loop.call_soon_threadsafe(partial(report_failure, error, name="stall-watch"))
+        while not self._stopped.is_set():
+            try:
+                self._watch()
+            except Exception as error:  # noqa: BLE001 - the outermost loop of the thread
+                loop.call_soon_threadsafe(partial(report_failure, error, name="stall-watch"))
+                self._stopped.wait(_RESTART_PAUSE_S)
 
     def _watch(self) -> None:
         if self._stopped.wait(_FIRST_LOOK_S):

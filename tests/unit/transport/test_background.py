@@ -104,3 +104,47 @@ def test_a_failure_is_shown_until_the_task_has_not_failed_for_a_while() -> None:
         assert shown[3:] == [[]]
 
     reported_during(main)
+
+
+def test_work_starts_again_after_a_task_of_its_group_has_failed() -> None:
+    errors = [KeyError(), KeyError()]
+
+    async def work() -> None:
+        async with asyncio.TaskGroup() as tasks:
+            if errors:
+                tasks.create_task(fail(errors.pop()))
+
+    async def main() -> None:
+        await keep_running(work, name="sample")
+
+    assert reported_during(main) == ["sample", "sample"]
+
+
+def test_work_starts_again_if_only_the_call_that_it_waits_for_was_cancelled() -> None:
+    async def main() -> None:
+        call: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        attempts: list[Callable[[], Awaitable[None]]] = [lambda: call, lambda: asyncio.sleep(0)]
+        task = keep_running(lambda: attempts.pop(0)(), name="watch")
+        await asyncio.sleep(1)
+        call.cancel()  # as gRPC does when a channel is closed
+        await asyncio.wait([task])
+        assert not task.cancelled()
+
+    assert reported_during(main) == ["watch"]
+
+
+def test_work_does_not_start_again_if_an_error_takes_the_place_of_its_cancellation() -> None:
+    async def work() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise ConnectionError
+
+    async def main() -> None:
+        task = keep_running(work, name="watch")
+        await asyncio.sleep(1)
+        task.cancel()
+        await asyncio.sleep(1)
+        assert task.done()
+
+    assert reported_during(main) == ["watch"]

@@ -1,0 +1,33 @@
+"""The thread that reports stalls outlives its own errors."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+from harness.kafka_listener import soon
+from klamm.broker.membership import stall_watch
+from klamm.broker.membership.stall_watch import StallWatch
+from klamm.proto.identifiers import BrokerId
+from klamm.transport.background import watch_failures
+
+
+def test_the_watch_is_reported_and_begins_again_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stall_watch, "_FIRST_LOOK_S", 0.001)
+    monkeypatch.setattr(stall_watch, "_RESTART_PAUSE_S", 0.001)
+    monkeypatch.setattr(stall_watch, "blocking_controller_channel", Mock(side_effect=[KeyError(), Mock()]))
+    last_heartbeat = Mock(return_value=None)
+    watch = StallWatch(BrokerId(1), last_heartbeat, lambda: ["controller"], Mock(), Mock(), grace_ms=1)
+    reported: list[str] = []
+
+    async def main() -> None:
+        with watch_failures(asyncio.get_running_loop(), lambda name, _: reported.append(name)):
+            watch.start()
+            try:
+                await soon(lambda: last_heartbeat.called and bool(reported))
+            finally:
+                watch.stop()
+
+    asyncio.run(main())
+    assert reported == ["stall-watch"]
