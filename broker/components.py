@@ -36,11 +36,11 @@ from .log.disks.log_dirs import LogDirs
 from .membership.client import ControllerClient
 from .membership.config_changes import ConfigChanges
 from .membership.config_description import ConfigDescriber
-from .membership.cut_off import CutOffWatch, probe_repeatedly
+from .membership.cut_off import CutOffWatch
 from .membership.lifecycle import BrokerLifecycle
 from .membership.metadata_follower import MetadataFollower
 from .membership.metadata_store import MetadataStore, read_replicas
-from .membership.peer_watch import PeerWatch
+from .membership.peer_watch import PeerWatch, probe_peer
 from .membership.producer_ids import ProducerIds
 from .membership.stall_watch import StallWatch
 from .monitoring.broker_metrics import BrokerMetrics, security_families
@@ -219,8 +219,8 @@ class BrokerComponents:
         for kind, note in config.openings.items() if config.worker_of is None else ():
             self.replica_manager.partitions.problems.report("", NONE_ID, kind, note)
         partitions = self.replica_manager.partitions
-        probe = partial(probe_repeatedly, network=config.network, timeouts=GrowingTimeouts())
-        self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.unconnected_leaders, probe)
+        probe = partial(probe_peer, network=config.network, timeouts=GrowingTimeouts())
+        self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.open_streams, probe)
 
     def _build_metadata(self, file_system: FileSystem) -> None:
         config = self._config

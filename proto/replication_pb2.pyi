@@ -306,6 +306,9 @@ class HighWatermarksRequest(_message.Message):
 
     TOPICS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
+    padding: _builtins.bytes
+    """makes a probe large, to find a path that loses only large packets"""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -317,10 +320,11 @@ class HighWatermarksRequest(_message.Message):
         *,
         topics: _abc.Iterable[_builtins.str] | None = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["padding", b"padding", "partitions", b"partitions", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -332,8 +336,11 @@ class HighWatermarksResponse(_message.Message):
 
     HIGH_WATERMARKS_FIELD_NUMBER: _builtins.int
     HAS_CONTROLLER_CONTACT_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     has_controller_contact: _builtins.bool
     """an active controller answers its heartbeats; brokers without one ask for this"""
+    padding: _builtins.bytes
+    """that of the request"""
     @_builtins.property
     def high_watermarks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """one for each partition; -1: this broker does not lead it"""
@@ -343,10 +350,11 @@ class HighWatermarksResponse(_message.Message):
         *,
         high_watermarks: _abc.Iterable[_builtins.int] | None = ...,
         has_controller_contact: _builtins.bool = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_controller_contact", b"has_controller_contact", "high_watermarks", b"high_watermarks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_controller_contact", b"has_controller_contact", "high_watermarks", b"high_watermarks", "padding", b"padding"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

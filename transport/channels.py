@@ -3,6 +3,7 @@
     client_channel       the SDK to a broker or controller
     controller_channel   a broker to a controller; blocking_controller_channel is for its threads
     replica_channel      a follower to the leader of its partitions
+    large_probe_channel  a follower to another broker, to find out whether large packets get through
     peer_channel         a broker to another one, for all but replication
     raft_channel         a controller to another one
     observer_channel     `klamm` on the machine of a local cluster to any of its nodes; for blocking calls
@@ -78,6 +79,8 @@ _PINGS: Final[Options] = (
 )
 _PING_AFTER_MS: Final = 10_000
 _KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", _PING_AFTER_MS), *_PINGS)
+PROBE_PING_AFTER_MS: Final = 2_000
+"""The connection of a probe can ping early, because it carries too little to delay the response to a ping."""
 
 CLIENT_OPTIONS: Final[Options] = (
     *_CHANNEL,
@@ -201,6 +204,11 @@ def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grp
 
 def replica_channel(address: str, network: NodeNetwork = TCP, *, window_bytes: int = WINDOW_BYTES) -> grpc.aio.Channel:
     return _to_node(address, network, NodeRole.BROKER, _with_window(_REPLICA_OPTIONS, window_bytes))
+
+
+def large_probe_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
+    options = dict(_REPLICA_OPTIONS) | {"grpc.keepalive_time_ms": PROBE_PING_AFTER_MS}
+    return _to_node(address, network, NodeRole.BROKER, tuple(options.items()))
 
 
 def peer_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:

@@ -39,7 +39,6 @@ from ...proto.replication_pb2 import HighWatermarksRequest
 from ...proto.replication_pb2_grpc import ReplicationStub
 from ...transport.channels import replica_channel
 from ...transport.node_network import NodeNetwork
-from ...transport.timeouts import GrowingTimeouts
 
 logger = logging.getLogger(__name__)
 
@@ -133,12 +132,6 @@ class CutOffWatch:
                 response = await probe_broker(other, self._network, timeout_s)
                 return False if response is None and await refuses_connections(self._network, other) else response
         return None
-
-
-async def probe_repeatedly(other: Endpoint, network: NodeNetwork, timeouts: GrowingTimeouts) -> bool | None:
-    """Probes a broker like `probe_broker`, with a timeout that is short at first."""
-    with timeouts.attempt(other, 1000 * RESPONSE_S_MAX) as attempt:
-        return await probe_broker(other, network, attempt.timeout_ms / 1000)
 
 
 async def probe_broker(other: Endpoint, network: NodeNetwork, timeout_s: float) -> bool | None:

@@ -762,9 +762,9 @@ class Partitions:
         """Returns this broker's replica of the partition, if there is one."""
         return self.by_name.get((topic, partition))
 
-    def unconnected_leaders(self) -> list[BrokerId]:
-        """Returns the leaders that this broker should copy from, but has no stream to."""
-        return self._fetchers.unconnected_leaders()
+    def open_streams(self) -> dict[BrokerId, int | None]:
+        """Returns the number of the open stream to each leader, like `Fetchers.open_streams`."""
+        return self._fetchers.open_streams()
 
     def topic_name_of(self, topic_id: TopicId, partition: int) -> str | None:
         """Returns the name of the topic with this id, if this broker has a replica of the partition."""

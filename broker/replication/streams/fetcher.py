@@ -64,7 +64,13 @@ class ReplicaFetcher:
         self._credit_bytes = 0
         self._has_requests = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
-        self.is_connected = False
+        self._streams_opened = 0
+        self._is_connected = False
+
+    @property
+    def open_stream(self) -> int | None:
+        """The number of the stream that is open, counted from 1; None if there is none."""
+        return self._streams_opened if self._is_connected else None
 
     @property
     def empty(self) -> bool:
@@ -148,7 +154,8 @@ class ReplicaFetcher:
         writer: asyncio.Task[None] | None = None
         try:
             await stream.connected()
-            self.is_connected = True
+            self._streams_opened += 1
+            self._is_connected = True
             self._lost_leaders.reached(self.leader_id)
             # A new stream begins with every partition and the full credit.
             keys = tuple(self._session.partitions)
@@ -165,7 +172,7 @@ class ReplicaFetcher:
             while True:
                 await self._receive(stream)
         finally:
-            self.is_connected = False
+            self._is_connected = False
             await end_tasks(writer)
             await stream.close()
 

@@ -64,9 +64,9 @@ class Fetchers:
         if leader_id is not None:
             self._fetchers[leader_id].unfollow(partition)
 
-    def unconnected_leaders(self) -> list[BrokerId]:
-        """Returns the leaders to which no stream is open."""
-        return [leader_id for leader_id, fetcher in self._fetchers.items() if not fetcher.is_connected]
+    def open_streams(self) -> dict[BrokerId, int | None]:
+        """Returns the number of the open stream to each leader, counted from 1, or None where no stream is open."""
+        return {leader_id: fetcher.open_stream for leader_id, fetcher in self._fetchers.items()}
 
     def quota_changed(self) -> None:
         """Makes the partitions that wait because of the quota ask again."""

@@ -290,7 +290,9 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
     ) -> HighWatermarksResponse:
         """Tells other brokers how far the partitions are that this one leads."""
-        response = HighWatermarksResponse(has_controller_contact=self._has_controller_contact())
+        response = HighWatermarksResponse(
+            has_controller_contact=self._has_controller_contact(), padding=request.padding
+        )
         time_slice = TimeSlice()
         for name in zip(request.topics, request.partitions, strict=False):
             partition = self._partition_of(*name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.membership.peer_watch import PeerWatch
+from klamm.broker.membership.suspects import Suspects
 from klamm.controller.elections.leaderless import Leaderless
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from simulator.mutants.mutant import Mutant, rewrite
@@ -49,8 +50,16 @@ MUTANTS: Final = (
         "Followers do not say that they cannot reach their leader.",
         "Rule 38: the partition takes no writes, though the followers could go on without it.",
         (38,),
-        (rewrite(PeerWatch, "fill", ("in self._answered.items()", "in ()")),),
+        (rewrite(PeerWatch, "fill", ("extend(self._suspects.unreachable)", "extend(())")),),
         damage=("followers",),
+    ),
+    Mutant(
+        "reopened_stream_not_suspected",
+        "A follower probes its leader only if it cannot open a stream.",
+        "Rule 38: a leader that loses only large messages keeps its partitions, which take no writes.",
+        (38,),
+        (rewrite(Suspects, "look", ("failing | reopened", "failing")),),
+        world="links",
     ),
     Mutant(
         "unreachable_leader_elected_again",

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from klamm.broker.coordination import loader
-from klamm.broker.membership import client, cut_off, metadata_follower, peer_watch
+from klamm.broker.membership import client, cut_off, metadata_follower, peer_watch, suspects
 from klamm.broker.replication.rules import leader
 from klamm.broker.replication.streams import command_sender, follower_session
 from klamm.broker.transactions import marker_sender, transaction
@@ -81,8 +81,9 @@ class Bounds:
         self.recovery_timeout_s = max(self.recovery_grace_s, controller.recovery_timeout_ms / 1000)
         # The stream breaks, the followers look often enough, their probes time out (perhaps after earlier ones), and
         # heartbeats tell of it. The controller deposes the leader at its next look, and compares the logs.
-        looks_s = (peer_watch.LOOKS_BEFORE_PROBING + 1) * peer_watch.LOOK_S
+        looks_s = (suspects.LOOKS_BEFORE_PROBING + 1) * peer_watch.LOOK_S
         noticed_s = network.KEEPALIVE_S + looks_s + 2 * cut_off.RESPONSE_S_MAX + broker.heartbeat_interval_ms / 1000
+        noticed_s += 2 * 3 * trip_s  # a large probe on a new connection follows each one that is answered
         self.give_way_s = noticed_s + unclean_recovery.QUIET_MS / 1000 + proposal_s + self.comparison_s
         self.depose_again_s = unclean_recovery.DEPOSE_AGAIN_MS / 1000
         # A follower that was refused tries again, finds where its log diverges, fetches, and reports its position.

@@ -7,6 +7,7 @@ off a disk that was full for up to a minute.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 from itertools import combinations
 from typing import Final, NamedTuple
@@ -92,6 +93,10 @@ class Health:
             return NEVER
         if any(source in hosts and target in hosts for source, target in self._impaired_links):
             return NEVER
+        return self.changed_s(*hosts)
+
+    def changed_s(self, *hosts: str) -> float:
+        """Like `unchanged_since_s`, but also for slow hosts and impaired links."""
         changed_s = self._changed_s
         return max(changed_s.get(each, 0.0) for each in (*hosts, *combinations(hosts, 2)))
 
@@ -99,6 +104,16 @@ class Health:
         """True if nothing from `source` reaches `target`."""
         state = self._states.get(source)
         return state is None or not state.runs or (source, target) in self._cuts
+
+    def is_narrow(self, source: str, target: str) -> bool:
+        """True if messages from `source` to `target` take time in proportion to their size."""
+        impairment = self._world.network.impairments.get((source, target))
+        return impairment is not None and impairment.bytes_per_s < math.inf
+
+    def loses(self, source: str, target: str, size_bytes: int) -> bool:
+        """True if the link from `source` to `target` is impaired so that it loses messages of this size."""
+        impairment = self._world.network.impairments.get((source, target))
+        return impairment is not None and size_bytes > impairment.largest_bytes
 
     def _note(self, host: str, process: Process | None, *, is_impaired: bool) -> None:
         runs = process is not None and process.alive and not process.paused

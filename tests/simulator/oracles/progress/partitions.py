@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import permutations
 from typing import NamedTuple
 
+from klamm.broker.membership.peer_watch import LARGE_PROBE_BYTES
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.rules.leader import LeaderState
 from klamm.cluster.image import MetadataImage, PartitionImage
@@ -35,6 +37,7 @@ class PartitionProgress:
         self._world, self._health, self._controllers, self._bounds = world, health, controllers, bounds
         self.writable: Mapping[TopicIdPartition, Writable] = {}
         self._first_cut_s: dict[TopicIdPartition, float] = {}  # when a leader was first cut off from its followers
+        self._slow_probes_s: dict[str, float] = {}  # when a host's probes of some broker were last slow
         self._isr_at_activation: dict[TopicIdPartition, tuple[BrokerId, ...]] = {}
 
     def activated(self, image: MetadataImage) -> None:
@@ -55,6 +58,9 @@ class PartitionProgress:
     def waits(self, image: MetadataImage) -> Iterator[Wait]:
         """What brokers and partitions have yet to do."""
         yield from self._brokers(image)
+        network = self._world.network
+        if network.impairments or network.slow_hosts:
+            self._note_slow_probes()
         leaders = {
             (node.broker_id, each.topic_id_partition): each
             for node in self._world.brokers.values()
@@ -64,9 +70,9 @@ class PartitionProgress:
         writable: dict[TopicIdPartition, Writable] = {}
         for topic, state in image.partitions():
             key, name = state.topic_id_partition, f"{topic.name}-{state.partition}"
-            if self._world.network._cut:
+            if network._cut or network.impairments:
                 minimum = image.topic_config(topic.name).effective_min_insync_replicas(state.replication_factor)
-                yield from self._gives_way(name, state, minimum)
+                yield from self._gives_way(name, state, minimum, image)
             replica = None if state.leader is None else leaders.get((state.leader, key))
             if replica is None or replica.leader is None or replica.leader.leader_epoch != state.leader_epoch:
                 yield self._election(name, state, image)
@@ -137,8 +143,17 @@ class PartitionProgress:
         vacancies = (server._recovery._vacancies.get(key) for server in servers)
         return any(each and each.wait and each.wait.limit_ms is None for each in vacancies)
 
-    def _gives_way(self, name: str, state: PartitionImage, min_insync_replicas: int) -> Iterator[Wait]:
-        """A leader that none of its followers reaches, though they could commit without it."""
+    def _note_slow_probes(self) -> None:
+        """A follower waits for all its probes before it reports, and a large probe takes long on a slow link."""
+        is_narrow = self._health.is_narrow
+        for host, other in permutations((node.host for node in self._world.brokers.values()), 2):
+            if is_narrow(host, other) or is_narrow(other, host) or other in self._world.network.slow_hosts:
+                self._slow_probes_s[host] = self._world.loop.now_s
+
+    def _gives_way(
+        self, name: str, state: PartitionImage, min_insync_replicas: int, image: MetadataImage
+    ) -> Iterator[Wait]:
+        """A leader from which none of its followers gets anything, though they could commit without it."""
         leader = state.last_known_leader if state.leader is None else state.leader
         followers = [each for each in state.replicas if each != leader]
         if (
@@ -148,13 +163,32 @@ class PartitionProgress:
         ):
             return
         host, others = self._world.brokers[leader].host, [self._world.brokers[each].host for each in followers]
-        if not all(self._health.is_silent(host, other) for other in others):
+        is_silent = all(self._health.is_silent(host, other) for other in others)
+        if not is_silent and not all(self._health.loses(host, other, LARGE_PROBE_BYTES) for other in others):
             return
-        cut_s = self._health.unchanged_since_s(host, *others)
+        cut_s = self._health.changed_s(host, *others)
         is_first = self._first_cut_s.setdefault(state.topic_id_partition, cut_s) == cut_s
         bound_s = self._bounds.give_way_s + (0 if is_first else self._bounds.depose_again_s)
         ready_s = max(cut_s, self._served_s(leader), self._served_s(*followers))
-        yield Wait(38, f"broker {leader} is cut off from its followers, and keeps {name}", bound_s, ready_s)
+        ready_s = max(ready_s, *(self._slow_probes_s.get(other, 0.0) for other in others))
+        if is_silent:
+            yield Wait(38, f"broker {leader} is cut off from its followers, and keeps {name}", bound_s, ready_s)
+        elif not is_throttled(image) and (ends := self._ends_behind(state, leader, followers)):
+            # Small messages may be all that the followers need. So the wait begins again whenever one of them moves.
+            what = f"broker {leader} loses large messages, and keeps {name}, whose followers stay at {ends}"
+            yield Wait(38, what, bound_s, ready_s)
+
+    def _ends_behind(self, state: PartitionImage, leader: BrokerId, followers: list[BrokerId]) -> list[int]:
+        """The log end offsets of the followers, if all of them have records to fetch; otherwise nothing."""
+        ends = {
+            broker_id: replica.log.log_end_offset
+            for broker_id in state.replicas
+            for replica in replicas(self._world.brokers[broker_id])
+            if replica.topic_id_partition == state.topic_id_partition and broker_id not in state.conflicting_replicas
+        }
+        if ends.keys() != set(state.replicas) or any(ends[follower] >= ends[leader] for follower in followers):
+            return []
+        return [ends[follower] for follower in followers]
 
     def _shrinks(self, name: str, state: PartitionImage, leader: LeaderState) -> Iterator[Wait]:
         for broker_id, follower in leader.followers.items():

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from harness.metadata_cluster import cluster_of
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.membership.peer_watch import LOOK_S, LOOKS_BEFORE_PROBING, PeerWatch
+from klamm.broker.membership.peer_watch import LOOK_S, PeerWatch
+from klamm.broker.membership.suspects import LOOKS_BEFORE_PROBING, ProbeResult
 from klamm.cluster.image import Endpoint
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
@@ -22,10 +23,10 @@ def test_probes_begin_with_a_lasting_failure_and_end_when_the_broker_answers() -
     cluster.create_topic("a", assignments=[[1, 2, 3]])
     unconnected, silent_ports = [BrokerId(1)], {9_001}
 
-    async def probe(endpoint: Endpoint) -> bool | None:
-        return None if endpoint.port in silent_ports else False
+    async def probe(endpoint: Endpoint) -> ProbeResult:
+        return ProbeResult.SILENT if endpoint.port in silent_ports else ProbeResult.ANSWERED
 
-    watch = PeerWatch(BrokerId(2), lambda: cluster.image, lambda: unconnected, probe)
+    watch = PeerWatch(BrokerId(2), lambda: cluster.image, lambda: dict.fromkeys(unconnected), probe)
 
     async def said_after(looks: float) -> tuple[list[int], list[int]]:
         await asyncio.sleep(looks * LOOK_S)
