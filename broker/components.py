@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
+from ..cluster.link_watch import LinkWatch
 from ..cluster.process.file_system import FileSystem
 from ..cluster.process.log_levels import log_levels
 from ..cluster.remote_log import needs_bucket
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.identifiers import NONE_ID
+from ..proto.links import Node
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.budget import Budget
 from ..transport.timeouts import GrowingTimeouts
@@ -38,6 +40,7 @@ from .membership.config_changes import ConfigChanges
 from .membership.config_description import ConfigDescriber
 from .membership.cut_off import CutOffWatch
 from .membership.lifecycle import BrokerLifecycle
+from .membership.link_targets import link_targets
 from .membership.metadata_follower import MetadataFollower
 from .membership.metadata_store import MetadataStore, read_replicas
 from .membership.peer_watch import PeerWatch, probe_peer
@@ -123,6 +126,7 @@ class BrokerComponents:
         self._quotas = ClientQuotas(self.image, clock)
         self._build_lifecycle()
         self._build_replication(log_dir_lost)
+        self._build_link_watch()
         self._build_metadata(file_system)
         self._build_admin_commands(workers)
         self._build_coordinators()
@@ -221,6 +225,18 @@ class BrokerComponents:
         partitions = self.replica_manager.partitions
         probe = partial(probe_peer, network=config.network, timeouts=GrowingTimeouts())
         self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.open_streams, probe)
+
+    def _build_link_watch(self) -> None:
+        config = self._config
+        controller = self.controller
+        self.link_watch = LinkWatch(
+            Node(is_controller=False, node_id=config.node_id),
+            lambda: link_targets(self.image(), controller.voters, controller.addresses(), config.worker_of),
+            cluster_id=lambda: self._log_dirs.cluster_id,
+            clock=self._clock,
+            network=config.network,
+            problems=self.replica_manager.partitions.problems,
+        )
 
     def _build_metadata(self, file_system: FileSystem) -> None:
         config = self._config
@@ -395,6 +411,8 @@ class BrokerComponents:
             memory,
             Listeners(self.connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
         )
+        service.link_reports = self.link_watch.reports
+        service.has_lost_controller = lambda: self.lifecycle.has_lost_controller
         records = make_records(service, self.forwarder, self.jobs, self._clock, context.request_times)
         return GrpcServices(service, records, logins)
 

@@ -15,7 +15,7 @@ from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.process.open_files import grpc_connections_max, node_connections_max
 from ..cluster.process.standard_services import add_standard_services
 from ..cluster.settings.node_config import Address
-from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
+from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, links_pb2_grpc, records_pb2_grpc
 from ..proto.errors import KafkaError
 from ..proto.identifiers import GRPC_LISTENER
 from ..proto.operating_system import can_share_held_port
@@ -30,7 +30,7 @@ from .rpc.cut_off_guard import CutOffGuard
 from .rpc.memory_guard import MemoryGuard
 
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
-NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
+NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Links", "klamm.v1.Replication")
 """The services that only other brokers call."""
 
 _WINDOW_BYTES_MIN: Final = 64 * 1024
@@ -82,6 +82,7 @@ class GrpcPorts:
         replication = ReplicationServicer(partitions.streams, partitions.get, lambda: not lifecycle.silent_s)
         replication.add_to(for_nodes or for_clients)
         forwarding_pb2_grpc.add_ForwardingServicer_to_server(components.forwarder.service, for_nodes or for_clients)
+        links_pb2_grpc.add_LinksServicer_to_server(components.link_watch, for_nodes or for_clients)
         names = CLIENT_SERVICES if for_nodes is not None else (*CLIENT_SERVICES, *NODE_SERVICES)
         self.health = add_standard_services(for_clients, names)
         for server in for_external_clients:

@@ -515,6 +515,7 @@ class BrokerServer:
         self._tasks += (
             keep_running(partial(components.cut_off.run, self._cut_off_changed), name="cut-off-watch"),
             keep_running(components.peer_watch.run, name="peer-watch"),
+            keep_running(components.link_watch.run, name="link-watch"),
             keep_running(components.metrics.queues.watch, name="queue-watch"),
             keep_running(components.metrics.copies.watch, name="copy-watch"),
             keep_running(components.metrics.compaction.watch, name="compaction-watch"),

@@ -12,6 +12,7 @@ from ..cluster.clock import Clock
 from ..cluster.crash_probe import refuses_connections
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
+from ..cluster.link_watch import Addresses, LinkWatch
 from ..cluster.problems import Problems
 from ..cluster.process.monitoring.metrics import Family
 from ..cluster.process.open_files import node_connections_max, raise_open_files_limit
@@ -19,14 +20,16 @@ from ..cluster.process.standard_services import add_standard_services
 from ..cluster.security.scram_credential import ScramCredential
 from ..cluster.settings.node_config import Address
 from ..cluster.settings.node_network_keys import open_to_nodes
-from ..proto import controller_pb2, raft_pb2
+from ..proto import controller_pb2, links_pb2, raft_pb2
 from ..proto.controller_pb2 import QuorumNode
 from ..proto.controller_pb2_grpc import add_ControllerServicer_to_server
 from ..proto.identifiers import NONE_ID, NodeId
+from ..proto.links import Node
+from ..proto.links_pb2_grpc import add_LinksServicer_to_server
 from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
 from ..transport.background import keep_running, start_task
-from ..transport.channels import controller_server, open_node_port
+from ..transport.channels import address_of, controller_server, open_node_port
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
@@ -63,6 +66,7 @@ FILE_CHECK_S: Final = 60
 
 _SERVICES: Final = (
     controller_pb2.DESCRIPTOR.services_by_name["Controller"].full_name,
+    links_pb2.DESCRIPTOR.services_by_name["Links"].full_name,
     raft_pb2.DESCRIPTOR.services_by_name["Raft"].full_name,
 )
 _FIND_QUORUM_PAUSE_S: Final = 1.0
@@ -175,6 +179,14 @@ class ControllerServer:
             controller=self._controller, raft=self._raft, transport=self._transport, machine=self._machine
         )
         self._machine.on_unclean_elections = self._metrics.elected_uncleanly
+        self._link_watch = LinkWatch(
+            Node(is_controller=True, node_id=config.node_id),
+            self._link_targets,
+            cluster_id=lambda: self._machine.image.cluster_id,
+            clock=clock,
+            network=config.network,
+            problems=self._problems,
+        )
         self._service = ControllerService(
             node_id=config.node_id,
             raft=self._raft,
@@ -182,6 +194,7 @@ class ControllerServer:
             controller=self._controller,
             sessions=self._sessions,
             contacts=self._contacts,
+            link_reports=self._link_watch.reports,
         )
 
     @property
@@ -245,12 +258,14 @@ class ControllerServer:
         self._first_users = read_users(config.metadata_log_dir, self._file_system)
         add_ControllerServicer_to_server(self._service, self._server)
         add_RaftServicer_to_server(self._transport, self._server)
+        add_LinksServicer_to_server(self._link_watch, self._server)
         self._raft.listens_at(self._own_address())
         # The data folder is read before the first call is served, so nobody sees an outdated state.
         await self._raft.start()
         self._fill_spare_space_after(FIRST_SPARE_SPACE_S)
         await self._server.start()
         self._tasks.append(start_task(self._check_files(), name="file-check", on_fatal=self._on_failure))
+        self._tasks.append(keep_running(self._link_watch.run, name="link-watch"))
         if self._config.auto_leader_rebalance:
             balance = partial(
                 keep_balanced,
@@ -347,6 +362,12 @@ class ControllerServer:
         A single voter may have port 0, and then has the port that the kernel chose.
         """
         return self._own.host, self._own.port or self._address.port
+
+    def _link_targets(self) -> dict[Node, Addresses]:
+        return {
+            Node(is_controller=True, node_id=voter.node_id): (address_of(voter.host, voter.port),)
+            for voter in self._raft.voters.values()
+        }
 
     def _changed_controllers(self) -> Sequence[QuorumNode]:
         """Returns all voters, once they can be others than those in the configuration of the brokers."""

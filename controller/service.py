@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final, Protocol
 
 import grpc
@@ -25,6 +25,7 @@ from ..proto.controller_pb2 import (
 from ..proto.controller_pb2_grpc import ControllerServicer
 from ..proto.errors import ERROR_CODE_KEY, ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, NodeId
+from ..proto.links_pb2 import LinkReport
 from ..proto.metadata_pb2 import MetadataBatch
 from ..transport.background import start_task
 from .active_controller import PROPOSE_TIMEOUT_MS, ActiveController
@@ -94,6 +95,7 @@ class ControllerService(ControllerServicer):
         controller: ActiveController,
         sessions: SessionDriver,
         contacts: Contacts | None = None,
+        link_reports: Callable[[], list[LinkReport]] = list,
     ) -> None:
         self._node_id = node_id
         self._raft = raft
@@ -101,6 +103,7 @@ class ControllerService(ControllerServicer):
         self._controller = controller
         self._sessions = sessions
         self._contacts = contacts
+        self._link_reports = link_reports
         self._closed = False
 
     def close(self) -> None:
@@ -209,6 +212,8 @@ class ControllerService(ControllerServicer):
             problems=None
             if request.without_problems
             else cluster_report(self._controller.problems, self._sessions.problems(), image),
+            links=None if request.without_problems else self._link_reports(),
+            fenced_brokers=[broker_id for broker_id, broker in image.brokers.items() if broker.fenced],
         )
 
     def _observer(self, observer: Observer) -> QuorumNode:

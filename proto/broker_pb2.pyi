@@ -14,6 +14,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from klamm.proto import command_pb2 as _command_pb2
 from klamm.proto import controller_pb2 as _controller_pb2
+from klamm.proto import links_pb2 as _links_pb2
 from klamm.proto import metadata_pb2 as _metadata_pb2
 from klamm.proto import problems_pb2 as _problems_pb2
 from klamm.proto import security_pb2 as _security_pb2
@@ -1017,6 +1018,8 @@ class DescribeClusterResponse(_message.Message):
     OWN_PROBLEMS_FIELD_NUMBER: _builtins.int
     BUCKET_FIELD_NUMBER: _builtins.int
     ID_FLOOR_FIELD_NUMBER: _builtins.int
+    LINKS_FIELD_NUMBER: _builtins.int
+    HAS_LOST_CONTROLLER_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -1029,13 +1032,15 @@ class DescribeClusterResponse(_message.Message):
     """the broker was started with --testing"""
     id_floor: _builtins.int
     """schema ids up to here may have been given out in a history that was lost"""
+    has_lost_controller: _builtins.bool
+    """no active controller answers its heartbeats, so its metadata may be old"""
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerDescription]:
         """fenced ones too"""
 
     @_builtins.property
     def quorum(self) -> _controller_pb2.DescribeQuorumResponse:
-        """as the active controller sees it; absent if it cannot be reached"""
+        """as the active controller sees it, or else another; absent if none answers"""
 
     @_builtins.property
     def own_problems(self) -> _problems_pb2.ProblemReport:
@@ -1044,6 +1049,10 @@ class DescribeClusterResponse(_message.Message):
     @_builtins.property
     def bucket(self) -> Global___BucketDescription:
         """absent for those too, and if the broker has no bucket"""
+
+    @_builtins.property
+    def links(self) -> _containers.RepeatedCompositeFieldContainer[_links_pb2.LinkReport]:
+        """of all nodes that it knows of; empty for clients that may not describe the cluster"""
 
     def __init__(
         self,
@@ -1059,10 +1068,12 @@ class DescribeClusterResponse(_message.Message):
         own_problems: _problems_pb2.ProblemReport | None = ...,
         bucket: Global___BucketDescription | None = ...,
         id_floor: _builtins.int = ...,
+        links: _abc.Iterable[_links_pb2.LinkReport] | None = ...,
+        has_lost_controller: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "has_lost_controller", b"has_lost_controller", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

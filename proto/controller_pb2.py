@@ -14,41 +14,42 @@ _sym_db = _symbol_database.Default()
 
 from klamm.proto import clock_pb2 as klamm_dot_proto_dot_clock__pb2
 from klamm.proto import command_pb2 as klamm_dot_proto_dot_command__pb2
+from klamm.proto import links_pb2 as klamm_dot_proto_dot_links__pb2
 from klamm.proto import metadata_pb2 as klamm_dot_proto_dot_metadata__pb2
 from klamm.proto import problems_pb2 as klamm_dot_proto_dot_problems__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/controller.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x19klamm/proto/command.proto\x1a\x1aklamm/proto/metadata.proto\x1a\x1aklamm/proto/problems.proto\"\xf7\x02\n\x0f\x42rokerHeartbeat\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x12\n\nwant_fence\x18\x05 \x01(\x08\x12\x30\n\x0fleaderless_logs\x18( \x03(\x0b\x32\x17.klamm.v1.LeaderlessLog\x12\x19\n\x11reachable_brokers\x18) \x03(\x05\x12\x1b\n\x13unreachable_brokers\x18* \x03(\x05\x12\x15\n\runclean_start\x18+ \x01(\x08\x12\"\n\x04\x64isk\x18\x06 \x01(\x0b\x32\x14.klamm.v1.BrokerDisk\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\"\x9e\x01\n\rLeaderlessLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12!\n\x03log\x18\x04 \x01(\x0b\x32\x14.klamm.v1.ReplicaLog\x12\x0e\n\x06\x66\x61iled\x18\x05 \x01(\x08\x12\x0f\n\x07\x64\x61maged\x18\x06 \x01(\x08\x12\x0e\n\x06\x61\x62sent\x18\x07 \x01(\x08\"=\n\x12ReportStallRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"\x15\n\x13ReportStallResponse\"}\n\nBrokerDisk\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x03\x12\x12\n\nfree_bytes\x18\x03 \x01(\x03\x12\"\n\x05state\x18\x04 \x01(\x0e\x32\x13.klamm.v1.DiskState\x12\x0f\n\x07\x63rowded\x18\x05 \x01(\x08\"\xbf\x02\n\x17\x42rokerHeartbeatResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x14\n\x0cis_caught_up\x18\x04 \x01(\x08\x12\x18\n\x10should_shut_down\x18\x05 \x01(\x08\x12\x1a\n\x12session_timeout_ms\x18\x06 \x01(\x05\x12\x14\n\x0c\x66ull_brokers\x18\x07 \x03(\x05\x12)\n\x0b\x63ontrollers\x18\x08 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\x12-\n\rclock_verdict\x18Q \x01(\x0b\x32\x16.klamm.v1.ClockVerdict\"}\n\x15\x46ollowMetadataRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12(\n\x04seen\x18Z \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"n\n\x15\x44\x65scribeQuorumRequest\x12\x18\n\x10without_problems\x18\x64 \x01(\x08\x12\x11\n\tbroker_id\x18Z \x01(\x05\x12(\n\x04seen\x18[ \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"\xb3\x02\n\nQuorumNode\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\x12\x11\n\treachable\x18\x04 \x01(\x08\x12\x15\n\rlog_end_index\x18\x05 \x01(\x03\x12\x0b\n\x03lag\x18\x06 \x01(\x03\x12\x11\n\tis_leader\x18\x07 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x08 \x01(\x0c\x12\x1a\n\rlast_heard_ms\x18\t \x01(\x03H\x00\x88\x01\x01\x12\x1e\n\x11last_caught_up_ms\x18\n \x01(\x03H\x01\x88\x01\x01\x12.\n\x08\x63ontacts\x18\x0b \x01(\x0b\x32\x1c.klamm.v1.ControllerContactsB\x10\n\x0e_last_heard_msB\x14\n\x12_last_caught_up_ms\":\n\x12\x43ontrollerContacts\x12\x0f\n\x07\x62rokers\x18\x01 \x03(\x05\x12\x13\n\x0b\x63ontrollers\x18\x02 \x03(\x05\"\xa6\x03\n\x16\x44\x65scribeQuorumResponse\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x05 \x01(\x03\x12\x12\n\ncluster_id\x18\x06 \x01(\t\x12#\n\x05nodes\x18\x07 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12\r\n\x05ready\x18\x08 \x01(\x08\x12\r\n\x05voter\x18\t \x01(\x08\x12\x14\n\x0cparticipants\x18\n \x03(\x05\x12\x11\n\tquorum_id\x18\x0b \x01(\t\x12\x11\n\tis_behind\x18Z \x01(\x08\x12#\n\x05\x64isks\x18\x0c \x03(\x0b\x32\x14.klamm.v1.BrokerDisk\x12\'\n\tobservers\x18\r \x03(\x0b\x32\x14.klamm.v1.QuorumNode*O\n\tDiskState\x12\x10\n\x0c\x44ISK_UNKNOWN\x10\x00\x12\x0b\n\x07\x44ISK_OK\x10\x01\x12\x14\n\x10\x44ISK_NEARLY_FULL\x10\x02\x12\r\n\tDISK_FULL\x10\x03\x32\x86\x03\n\nController\x12\x36\n\x06Submit\x12\x11.klamm.v1.Command\x1a\x19.klamm.v1.CommandResponse\x12Q\n\rBrokerSession\x12\x19.klamm.v1.BrokerHeartbeat\x1a!.klamm.v1.BrokerHeartbeatResponse(\x01\x30\x01\x12J\n\x0bReportStall\x12\x1c.klamm.v1.ReportStallRequest\x1a\x1d.klamm.v1.ReportStallResponse\x12L\n\x0e\x46ollowMetadata\x12\x1f.klamm.v1.FollowMetadataRequest\x1a\x17.klamm.v1.MetadataBatch0\x01\x12S\n\x0e\x44\x65scribeQuorum\x12\x1f.klamm.v1.DescribeQuorumRequest\x1a .klamm.v1.DescribeQuorumResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/controller.proto\x12\x08klamm.v1\x1a\x17klamm/proto/clock.proto\x1a\x19klamm/proto/command.proto\x1a\x17klamm/proto/links.proto\x1a\x1aklamm/proto/metadata.proto\x1a\x1aklamm/proto/problems.proto\"\xf7\x02\n\x0f\x42rokerHeartbeat\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x12\n\nwant_fence\x18\x05 \x01(\x08\x12\x30\n\x0fleaderless_logs\x18( \x03(\x0b\x32\x17.klamm.v1.LeaderlessLog\x12\x19\n\x11reachable_brokers\x18) \x03(\x05\x12\x1b\n\x13unreachable_brokers\x18* \x03(\x05\x12\x15\n\runclean_start\x18+ \x01(\x08\x12\"\n\x04\x64isk\x18\x06 \x01(\x0b\x32\x14.klamm.v1.BrokerDisk\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\"\x9e\x01\n\rLeaderlessLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12!\n\x03log\x18\x04 \x01(\x0b\x32\x14.klamm.v1.ReplicaLog\x12\x0e\n\x06\x66\x61iled\x18\x05 \x01(\x08\x12\x0f\n\x07\x64\x61maged\x18\x06 \x01(\x08\x12\x0e\n\x06\x61\x62sent\x18\x07 \x01(\x08\"=\n\x12ReportStallRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"\x15\n\x13ReportStallResponse\"}\n\nBrokerDisk\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x03\x12\x12\n\nfree_bytes\x18\x03 \x01(\x03\x12\"\n\x05state\x18\x04 \x01(\x0e\x32\x13.klamm.v1.DiskState\x12\x0f\n\x07\x63rowded\x18\x05 \x01(\x08\"\xbf\x02\n\x17\x42rokerHeartbeatResponse\x12\x12\n\nerror_code\x18\x01 \x01(\x05\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x14\n\x0cis_caught_up\x18\x04 \x01(\x08\x12\x18\n\x10should_shut_down\x18\x05 \x01(\x08\x12\x1a\n\x12session_timeout_ms\x18\x06 \x01(\x05\x12\x14\n\x0c\x66ull_brokers\x18\x07 \x03(\x05\x12)\n\x0b\x63ontrollers\x18\x08 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12#\n\x05\x63lock\x18P \x01(\x0b\x32\x14.klamm.v1.ClockStamp\x12-\n\rclock_verdict\x18Q \x01(\x0b\x32\x16.klamm.v1.ClockVerdict\"}\n\x15\x46ollowMetadataRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12(\n\x04seen\x18Z \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"n\n\x15\x44\x65scribeQuorumRequest\x12\x18\n\x10without_problems\x18\x64 \x01(\x08\x12\x11\n\tbroker_id\x18Z \x01(\x05\x12(\n\x04seen\x18[ \x01(\x0b\x32\x1a.klamm.v1.MetadataPosition\"\xb3\x02\n\nQuorumNode\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\x12\x11\n\treachable\x18\x04 \x01(\x08\x12\x15\n\rlog_end_index\x18\x05 \x01(\x03\x12\x0b\n\x03lag\x18\x06 \x01(\x03\x12\x11\n\tis_leader\x18\x07 \x01(\x08\x12\x14\n\x0c\x64irectory_id\x18\x08 \x01(\x0c\x12\x1a\n\rlast_heard_ms\x18\t \x01(\x03H\x00\x88\x01\x01\x12\x1e\n\x11last_caught_up_ms\x18\n \x01(\x03H\x01\x88\x01\x01\x12.\n\x08\x63ontacts\x18\x0b \x01(\x0b\x32\x1c.klamm.v1.ControllerContactsB\x10\n\x0e_last_heard_msB\x14\n\x12_last_caught_up_ms\":\n\x12\x43ontrollerContacts\x12\x0f\n\x07\x62rokers\x18\x01 \x03(\x05\x12\x13\n\x0b\x63ontrollers\x18\x02 \x03(\x05\"\xe3\x03\n\x16\x44\x65scribeQuorumResponse\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12)\n\x08problems\x18\x64 \x01(\x0b\x32\x17.klamm.v1.ProblemReport\x12#\n\x05links\x18\x65 \x03(\x0b\x32\x14.klamm.v1.LinkReport\x12\x16\n\x0e\x66\x65nced_brokers\x18\x66 \x03(\x05\x12\x1c\n\x14\x61\x63tive_controller_id\x18\x02 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x03\x12\x1b\n\x13metadata_end_offset\x18\x05 \x01(\x03\x12\x12\n\ncluster_id\x18\x06 \x01(\t\x12#\n\x05nodes\x18\x07 \x03(\x0b\x32\x14.klamm.v1.QuorumNode\x12\r\n\x05ready\x18\x08 \x01(\x08\x12\r\n\x05voter\x18\t \x01(\x08\x12\x14\n\x0cparticipants\x18\n \x03(\x05\x12\x11\n\tquorum_id\x18\x0b \x01(\t\x12\x11\n\tis_behind\x18Z \x01(\x08\x12#\n\x05\x64isks\x18\x0c \x03(\x0b\x32\x14.klamm.v1.BrokerDisk\x12\'\n\tobservers\x18\r \x03(\x0b\x32\x14.klamm.v1.QuorumNode*O\n\tDiskState\x12\x10\n\x0c\x44ISK_UNKNOWN\x10\x00\x12\x0b\n\x07\x44ISK_OK\x10\x01\x12\x14\n\x10\x44ISK_NEARLY_FULL\x10\x02\x12\r\n\tDISK_FULL\x10\x03\x32\x86\x03\n\nController\x12\x36\n\x06Submit\x12\x11.klamm.v1.Command\x1a\x19.klamm.v1.CommandResponse\x12Q\n\rBrokerSession\x12\x19.klamm.v1.BrokerHeartbeat\x1a!.klamm.v1.BrokerHeartbeatResponse(\x01\x30\x01\x12J\n\x0bReportStall\x12\x1c.klamm.v1.ReportStallRequest\x1a\x1d.klamm.v1.ReportStallResponse\x12L\n\x0e\x46ollowMetadata\x12\x1f.klamm.v1.FollowMetadataRequest\x1a\x17.klamm.v1.MetadataBatch0\x01\x12S\n\x0e\x44\x65scribeQuorum\x12\x1f.klamm.v1.DescribeQuorumRequest\x1a .klamm.v1.DescribeQuorumResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.controller_pb2', _globals)
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
-  _globals['_DISKSTATE']._serialized_start=2258
-  _globals['_DISKSTATE']._serialized_end=2337
-  _globals['_BROKERHEARTBEAT']._serialized_start=151
-  _globals['_BROKERHEARTBEAT']._serialized_end=526
-  _globals['_LEADERLESSLOG']._serialized_start=529
-  _globals['_LEADERLESSLOG']._serialized_end=687
-  _globals['_REPORTSTALLREQUEST']._serialized_start=689
-  _globals['_REPORTSTALLREQUEST']._serialized_end=750
-  _globals['_REPORTSTALLRESPONSE']._serialized_start=752
-  _globals['_REPORTSTALLRESPONSE']._serialized_end=773
-  _globals['_BROKERDISK']._serialized_start=775
-  _globals['_BROKERDISK']._serialized_end=900
-  _globals['_BROKERHEARTBEATRESPONSE']._serialized_start=903
-  _globals['_BROKERHEARTBEATRESPONSE']._serialized_end=1222
-  _globals['_FOLLOWMETADATAREQUEST']._serialized_start=1224
-  _globals['_FOLLOWMETADATAREQUEST']._serialized_end=1349
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1351
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1461
-  _globals['_QUORUMNODE']._serialized_start=1464
-  _globals['_QUORUMNODE']._serialized_end=1771
-  _globals['_CONTROLLERCONTACTS']._serialized_start=1773
-  _globals['_CONTROLLERCONTACTS']._serialized_end=1831
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1834
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=2256
-  _globals['_CONTROLLER']._serialized_start=2340
-  _globals['_CONTROLLER']._serialized_end=2730
+  _globals['_DISKSTATE']._serialized_start=2344
+  _globals['_DISKSTATE']._serialized_end=2423
+  _globals['_BROKERHEARTBEAT']._serialized_start=176
+  _globals['_BROKERHEARTBEAT']._serialized_end=551
+  _globals['_LEADERLESSLOG']._serialized_start=554
+  _globals['_LEADERLESSLOG']._serialized_end=712
+  _globals['_REPORTSTALLREQUEST']._serialized_start=714
+  _globals['_REPORTSTALLREQUEST']._serialized_end=775
+  _globals['_REPORTSTALLRESPONSE']._serialized_start=777
+  _globals['_REPORTSTALLRESPONSE']._serialized_end=798
+  _globals['_BROKERDISK']._serialized_start=800
+  _globals['_BROKERDISK']._serialized_end=925
+  _globals['_BROKERHEARTBEATRESPONSE']._serialized_start=928
+  _globals['_BROKERHEARTBEATRESPONSE']._serialized_end=1247
+  _globals['_FOLLOWMETADATAREQUEST']._serialized_start=1249
+  _globals['_FOLLOWMETADATAREQUEST']._serialized_end=1374
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1376
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1486
+  _globals['_QUORUMNODE']._serialized_start=1489
+  _globals['_QUORUMNODE']._serialized_end=1796
+  _globals['_CONTROLLERCONTACTS']._serialized_start=1798
+  _globals['_CONTROLLERCONTACTS']._serialized_end=1856
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1859
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=2342
+  _globals['_CONTROLLER']._serialized_start=2426
+  _globals['_CONTROLLER']._serialized_end=2816
 # @@protoc_insertion_point(module_scope)

@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from klamm.proto import clock_pb2 as _clock_pb2
 from klamm.proto import command_pb2 as _command_pb2
+from klamm.proto import links_pb2 as _links_pb2
 from klamm.proto import metadata_pb2 as _metadata_pb2
 from klamm.proto import problems_pb2 as _problems_pb2
 import builtins as _builtins
@@ -454,6 +455,8 @@ class DescribeQuorumResponse(_message.Message):
 
     CONTROLLER_ID_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
+    LINKS_FIELD_NUMBER: _builtins.int
+    FENCED_BROKERS_FIELD_NUMBER: _builtins.int
     ACTIVE_CONTROLLER_ID_FIELD_NUMBER: _builtins.int
     CONTROLLER_EPOCH_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
@@ -488,6 +491,14 @@ class DescribeQuorumResponse(_message.Message):
         """its own; the active controller adds those of the brokers"""
 
     @_builtins.property
+    def links(self) -> _containers.RepeatedCompositeFieldContainer[_links_pb2.LinkReport]:
+        """of all nodes that it knows of; left out together with the problems"""
+
+    @_builtins.property
+    def fenced_brokers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """at metadata_end_offset"""
+
+    @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuorumNode]: ...
     @_builtins.property
     def participants(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -506,6 +517,8 @@ class DescribeQuorumResponse(_message.Message):
         *,
         controller_id: _builtins.int = ...,
         problems: _problems_pb2.ProblemReport | None = ...,
+        links: _abc.Iterable[_links_pb2.LinkReport] | None = ...,
+        fenced_brokers: _abc.Iterable[_builtins.int] | None = ...,
         active_controller_id: _builtins.int = ...,
         controller_epoch: _builtins.int = ...,
         commit_index: _builtins.int = ...,
@@ -522,7 +535,7 @@ class DescribeQuorumResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "is_behind", b"is_behind", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "fenced_brokers", b"fenced_brokers", "is_behind", b"is_behind", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

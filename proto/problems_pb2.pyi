@@ -58,6 +58,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """records wait for their upload, so the disk cannot drop them"""
     BACKUP_BEHIND: _ProblemKind.ValueType  # 15
     """the newest state that the bucket can restore is old"""
+    LINK_BROKEN: _ProblemKind.ValueType  # 16
+    """a node cannot reach other nodes, although they are running"""
     COPY_BEHIND: _ProblemKind.ValueType  # 19
     """a copy has no copier, has stopped, or is far behind its source"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
@@ -147,6 +149,8 @@ UPLOADS_BEHIND: ProblemKind.ValueType  # 14
 """records wait for their upload, so the disk cannot drop them"""
 BACKUP_BEHIND: ProblemKind.ValueType  # 15
 """the newest state that the bucket can restore is old"""
+LINK_BROKEN: ProblemKind.ValueType  # 16
+"""a node cannot reach other nodes, although they are running"""
 COPY_BEHIND: ProblemKind.ValueType  # 19
 """a copy has no copier, has stopped, or is far behind its source"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20

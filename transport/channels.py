@@ -6,6 +6,7 @@
     large_probe_channel  a follower to another broker, to find out whether large packets get through
     peer_channel         a broker to another one, for all but replication
     raft_channel         a controller to another one
+    probe_channel        any node to another one, to find out whether their link works
     observer_channel     `klamm` on the machine of a local cluster to any of its nodes; for blocking calls
 
     broker_server, node_server, controller_server; open_port for clients, open_node_port for nodes
@@ -217,6 +218,11 @@ def peer_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
 
 def raft_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
     return _to_node(address, network, NodeRole.CONTROLLER, _RAFT_OPTIONS)
+
+
+def probe_channel(address: str, network: NodeNetwork, called: NodeRole) -> grpc.aio.Channel:
+    """Has a connection of its own, so that a probe waits neither behind other data nor for an earlier back-off."""
+    return _to_node(address, network, called, (*_PEER_OPTIONS, ("grpc.use_local_subchannel_pool", 1)))
 
 
 def observer_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:

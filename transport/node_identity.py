@@ -162,6 +162,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "/klamm.v1.Controller/FollowMetadata": Rule(_BROKER, _broker_id),
     "/klamm.v1.Controller/DescribeQuorum": Rule(_ANY_NODE, _witness),
     "/klamm.v1.Raft/Exchange": Rule(_CONTROLLER, _sender_id),
+    "/klamm.v1.Links/Probe": Rule(_ANY_NODE),
     HEALTH_CHECK: Rule(_ANYBODY),
     "/grpc.health.v1.Health/Watch": Rule(_ANY_NODE),
 }

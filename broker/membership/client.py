@@ -16,7 +16,7 @@ import asyncio
 import logging
 import random
 import uuid
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -26,7 +26,7 @@ import grpc.aio
 
 from ...cluster.clock import Clock
 from ...proto.command_pb2 import Command, CommandResponse
-from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
+from ...proto.controller_pb2 import DescribeQuorumRequest, DescribeQuorumResponse, QuorumNode
 from ...proto.errors import ErrorCode, NodeNotReadyError, RetriableError
 from ...proto.identifiers import NONE_ID, ControllerEpoch, NodeId
 from ...proto.metadata_pb2 import MetadataPosition
@@ -153,6 +153,8 @@ class ControllerClient:
         formatted as new by mistake leads a cluster of its own, perhaps at an address that brokers know."""
         self.seen = MetadataPosition()
         """How far this broker has seen the metadata. Controllers that have less are refused (rule 43)."""
+        self.voters: Mapping[int, str] = {}
+        """The addresses of the controllers that vote, by their ids, as a controller has last told them."""
         self._on_behind = on_behind
         """Called when `are_controllers_behind` becomes True."""
         self._broker_id = broker_id
@@ -243,16 +245,29 @@ class ControllerClient:
     async def describe_quorum(self, *, timeout_ms: int = 1_000) -> DescribeQuorumResponse | None:
         """Returns the state of the quorum according to the active controller, or else to any other.
 
-        None if none answers.
+        The others are asked together, if the active one has not answered within `timeout_ms`. Returns None if none
+        answers.
         """
-        active = self._active
-        links = [active.link] if active is not None else [*filter(None, (self._behind,))]
-        links += [link for link in self._links.values() if link not in links]
-        for link in links:
-            response = self._checked(link, await link.ask(self._question(with_problems=True), timeout_ms))
-            if response is not None:
-                return response
-        return None
+        preferred = self._behind if self._active is None else self._active.link
+        probes: _Probes = {}
+        try:
+            if preferred is not None:
+                first = probes[preferred] = start_awaited(self._describe(preferred, timeout_ms))
+                await asyncio.wait({first}, timeout=timeout_ms / 1000)
+                if first.done() and first.result() is not None:
+                    return first.result()
+            for link in self._links.values():
+                if link is not preferred:
+                    probes[link] = start_awaited(self._describe(link, timeout_ms))
+            for probe in asyncio.as_completed(probes.values()):
+                if (response := await probe) is not None:
+                    return response
+            return None
+        finally:
+            await end_tasks(*probes.values())
+
+    async def _describe(self, link: ControllerLink, timeout_ms: int) -> DescribeQuorumResponse | None:
+        return self._checked(link, await link.ask(self._question(with_problems=True), timeout_ms))
 
     async def cluster_id(self, *, expected: str = "") -> str:
         """Returns the id of the cluster that the controllers belong to. Waits for a controller that knows it.
@@ -465,7 +480,7 @@ class ControllerClient:
                 response = probes.pop(link).result()
                 if response is None:
                     continue
-                self.learn((node.host, node.port) for node in response.nodes)
+                self.learn(response.nodes)
                 if not response.ready:
                     continue
                 controller_id = NodeId(response.controller_id)
@@ -545,11 +560,14 @@ class ControllerClient:
             self._behind = link
         return response
 
-    def learn(self, addresses: Iterable[tuple[str, int]]) -> None:
+    def learn(self, voters: Sequence[QuorumNode]) -> None:
         """Notes where controllers are, so that this broker finds them when the active one is gone."""
-        for address in addresses:
-            if address[0] and address[1] and address not in self._links:
+        addresses = {voter.controller_id: (voter.host, voter.port) for voter in voters if voter.host and voter.port}
+        for address in addresses.values():
+            if address not in self._links:
                 self._links[address] = ControllerLink(*address, self._network)
+        if addresses:
+            self.voters = {voter: self._links[address].address for voter, address in addresses.items()}
 
     def addresses(self) -> list[str]:
         """Returns the addresses of the known controllers. Other threads may call this."""

@@ -49,6 +49,8 @@ CONTROLLERS_GONE_MS: Final = 10_000
 is longer than an election of the active controller, and shorter than tools that stop a whole cluster wait for each
 process.
 """
+CONTROLLER_LOST_MS_MAX: Final = 5_000
+"""However long sessions last, the status fails once a broker has been without an active controller for this long."""
 _SILENT_STEPS_MAX: Final = 50
 REGISTER_AGAIN: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
@@ -164,6 +166,11 @@ class BrokerLifecycle:
         """For how many seconds no active controller has answered. 0 while heartbeats are answered in time."""
         silent_s = asyncio.get_running_loop().time() - self._last_contact_s
         return silent_s if silent_s * 1000 > self._response_timeout_ms else 0.0
+
+    @property
+    def has_lost_controller(self) -> bool:
+        """True if no active controller has answered for so long that this broker may be fenced without knowing it."""
+        return self.silent_s * 1000 > min(self.session_timeout_ms or CONTROLLER_LOST_MS_MAX, CONTROLLER_LOST_MS_MAX)
 
     async def start(
         self,
@@ -288,7 +295,7 @@ class BrokerLifecycle:
                 if code is not ErrorCode.NONE:
                     logger.info("heartbeat_refused broker=%d epoch=%d error=%s", self._id(), epoch, code.name)
                     return code
-                self._client.learn((node.host, node.port) for node in response.controllers)
+                self._client.learn(response.controllers)
                 if response.HasField("clock_verdict"):
                     self._clock.answered(response.clock, response.clock_verdict)
                 self.full_brokers = frozenset(map(BrokerId, response.full_brokers))

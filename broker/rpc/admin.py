@@ -6,7 +6,9 @@ gets its response once this broker has replayed the change, so that its next req
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from ...cluster.features import METADATA_VERSION
@@ -17,6 +19,7 @@ from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.command_pb2 import Command, CommandResponse, UnregisterBrokerCommand
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, NONE_ID, TopicPartition
+from ...proto.links_pb2 import LinkReport
 from ..access.client import Client
 from ..access.problems import hide_topics
 from ..membership.commands import AdminCommands
@@ -31,6 +34,9 @@ __all__ = ["AdminCalls", "AdminCommands"]
 TIMEOUT_MS_DEFAULT: Final = 30_000
 NAMES_PER_REQUEST_MAX: Final = 100_000
 """The most topics or partitions that a request may name."""
+_QUORUM_WAIT_S: Final = 1.5
+"""How long DescribeCluster waits for any controller once the active one is lost. The timeouts of calls to controllers
+grow while they fail, and the status would take a broker that waits for them for dead."""
 
 
 class _Change(Protocol):
@@ -58,6 +64,8 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
     def __init__(self, commands: AdminCommands) -> None:
         self._commands = commands
         self.describe_bucket: Callable[[], broker_pb2.BucketDescription | None] = lambda: None
+        self.link_reports: Callable[[], list[LinkReport]] = list
+        self.has_lost_controller: Callable[[], bool] = lambda: False
 
     def _image(self) -> MetadataImage:
         return self._commands.image()
@@ -127,10 +135,13 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
 
         Everybody may know the brokers, as over Kafka's protocol. The rest is for operators.
         """
-        quorum = problems = bucket = None
+        quorum = problems = bucket = links = None
         client = self._parts.seen_by(context)
         if client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
-            quorum = await self._commands.controller.describe_quorum()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_QUORUM_WAIT_S if self.has_lost_controller() else None):
+                    quorum = await self._commands.controller.describe_quorum()
+            links = self.link_reports()
             problems = self._parts.replica_manager.partitions.problems.summary()
             bucket = self.describe_bucket()
         image = self._image()
@@ -150,6 +161,8 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             own_problems=problems,
             bucket=bucket,
             id_floor=self._parts.groups.epoch_floor.current(),
+            links=links,
+            has_lost_controller=self.has_lost_controller(),
         )
         for report in (response.own_problems, response.quorum.problems):
             hide_topics(report, client.permissions.sees_topic)

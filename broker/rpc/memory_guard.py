@@ -37,7 +37,7 @@ _SINGLE_PRODUCES: Final = ("/klamm.v1.Broker/Produce", "/klamm.records.v1.Record
 _EXPECTED_PRODUCE_BYTES: Final = 1024 * 1024
 """A single produce request counts as this much until it has arrived. It is the default limit of Kafka's producers."""
 _FETCH_STREAM: Final = "/klamm.v1.Broker/FetchStream"
-_OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Replication/")
+_OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Links/", "/klamm.v1.Replication/")
 """In a cluster without security, other brokers call these at the port for clients. They are never refused."""
 _COMPRESSED: Final = (b"\x1f", b"\x78")
 """The first byte of gzip and of deflate; gRPC does not say which messages are compressed. In Protobuf, the one is not

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from ...proto import problems_pb2 as pb
+from ...proto.identifiers import NONE_ID
+from ...proto.links import LinkMap, broken_links_message
 from ...proto.problems import is_fault, kind_name
 from ..structs import Problem, ProblemList
 
@@ -16,8 +18,8 @@ if TYPE_CHECKING:
 
 def problem_list(
     quorum: DescribeQuorumResponse | None,
-    brokers: Iterable[DescribeClusterResponse] = (),
-    controllers: Iterable[DescribeQuorumResponse] = (),
+    brokers: Sequence[DescribeClusterResponse] = (),
+    controllers: Sequence[DescribeQuorumResponse] = (),
 ) -> ProblemList:
     """Joins what the active controller has collected with the responses of nodes that were asked directly.
 
@@ -42,9 +44,10 @@ def problem_list(
             *(problem for other in others for problem in getattr(other.problems, field) if problem.controller_id >= 0),
         ]
 
-    problems = sorted(
-        joined("problems"), key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind)
-    )
+    # A node knows only the links on its side of a cut, so they are worked out again from the reports of all.
+    problems = [problem for problem in joined("problems") if problem.kind != pb.ProblemKind.LINK_BROKEN]
+    problems += _link_problems(link_map((*brokers, *controllers, *filter(None, [quorum]))))
+    problems.sort(key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind))
     return ProblemList(
         faults=tuple(_problem(problem) for problem in problems if is_fault(problem.kind)),
         notices=tuple(_problem(problem) for problem in problems if not is_fault(problem.kind)),
@@ -53,6 +56,30 @@ def problem_list(
         notices_left_out=max(collected.notices_left_out, sum(report.notices_left_out for report in direct.values())),
         unheard_brokers=tuple(broker for broker in collected.unheard_brokers if broker not in direct),
     )
+
+
+def link_map(responses: Iterable[DescribeClusterResponse | DescribeQuorumResponse]) -> LinkMap:
+    """Joins what nodes know about the links between them. Its present is the time 0."""
+    links = LinkMap()
+    for response in responses:
+        links.merge(response.links, 0)
+    return links
+
+
+def _link_problems(links: LinkMap) -> list[pb.Problem]:
+    return [
+        pb.Problem(
+            kind=pb.ProblemKind.LINK_BROKEN,
+            partition=NONE_ID,
+            broker_id=NONE_ID if source.is_controller else source.node_id,
+            controller_id=source.node_id if source.is_controller else NONE_ID,
+            message=broken_links_message(broken),
+            first_offset=NONE_ID,
+            end_offset=NONE_ID,
+            time_ms=min(failure.time_ms for failure in broken),
+        )
+        for source, broken in links.all_broken_links(0).items()
+    ]
 
 
 def _problem(problem: pb.Problem) -> Problem:

@@ -134,6 +134,13 @@ _STORIES: Final = {
         "cut-off",
         "the other brokers reach {who} again",
     ),
+    "link_broken": _Story(
+        "bad",
+        "{who} cannot reach a node that is running",
+        "The cluster may still work, but it may not survive the next failure.",
+        "cut-off",
+        "{who} has no broken link any more",
+    ),
     "set_aside": _Story(
         "info",
         "{who} has set records aside",
@@ -301,14 +308,21 @@ def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int
     )
 
 
-def _identity(problem: Problem) -> tuple[str, str | None, int | None, int | None]:
-    return problem.kind, problem.topic, problem.partition, problem.broker_id
+def _identity(problem: Problem) -> tuple[str, str | None, int | None, str]:
+    return problem.kind, problem.topic, problem.partition, _node_of(problem)
+
+
+def _node_of(problem: Problem) -> str:
+    """Returns the node that a problem is about, or "" if any controller may report it."""
+    if problem.broker_id is not None:
+        return f"broker {problem.broker_id}"
+    return f"controller {problem.controller_id}" if problem.kind == "link_broken" else ""
 
 
 def _grouped(problems: Iterable[Problem]) -> Iterable[list[Problem]]:
-    groups: dict[tuple[str, int | None, bool], list[Problem]] = defaultdict(list)
+    groups: dict[tuple[str, str, bool], list[Problem]] = defaultdict(list)
     for problem in problems:
-        groups[problem.kind, problem.broker_id, problem.topic is None].append(problem)
+        groups[problem.kind, _node_of(problem), problem.topic is None].append(problem)
     return groups.values()
 
 

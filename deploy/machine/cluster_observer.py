@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 import grpc
 
-from ...client.operations.status.cluster_status import active_controller
+from ...client.operations.status.cluster_status import active_controller, newest_quorum
 from ...proto.broker_pb2 import (
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -35,15 +35,6 @@ CALL_SECONDS: Final = 2.0
 LATEST_TIMESTAMP: Final = -1
 T = TypeVar("T")
 Request = TypeVar("Request")
-
-
-def newest(responses: Iterable[DescribeQuorumResponse]) -> DescribeQuorumResponse | None:
-    """Returns the response with the newest epoch, preferably that of the active controller."""
-    return max(
-        responses,
-        key=lambda response: (response.controller_epoch, response.controller_id == response.active_controller_id),
-        default=None,
-    )
 
 
 def newest_cluster(responses: Iterable[DescribeClusterResponse]) -> DescribeClusterResponse | None:
@@ -104,7 +95,7 @@ class ClusterObserver:
 
     def quorum(self) -> DescribeQuorumResponse | None:
         """Returns the quorum as the controller with the newest epoch sees it, preferably the active one."""
-        return newest(self.controllers().values())
+        return newest_quorum(self.controllers().values())
 
     def active_controller(self) -> str | None:
         """Returns the name of the active controller, or None."""

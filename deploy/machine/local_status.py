@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from ...client.operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status
+from ...client.operations.status.cluster_status import RUNNING, ClusterStatus, NodeStatus, cluster_status, newest_quorum
 from .cluster_processes import ClusterProcesses
 from .layout import CONTROLLER, ClusterLayout, NodeSpec
 from .security_files import authority_path
@@ -43,16 +43,18 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
     """Returns the whole state, as far as the nodes respond."""
     from ...client.network.metadata_cache import bucket_info
     from ...client.network.problems import problem_list
-    from .cluster_observer import newest, newest_cluster  # imported here, because it imports grpc
+    from .cluster_observer import newest_cluster  # imported here, because it imports grpc
 
     controllers = observer.controllers()
-    quorum = newest(controllers.values())
+    quorum = newest_quorum(controllers.values())
     brokers = observer.brokers()
     cluster = newest_cluster(brokers)
     metadata = observer.metadata()
     status = cluster_status(
         (
-            _controller(node, controllers, quorum) if node.role == CONTROLLER else _broker(node, cluster)
+            _controller(node, controllers, quorum)
+            if node.role == CONTROLLER
+            else _broker(node, cluster).with_session(quorum, brokers)
             for node in node_statuses(layout, processes)
         ),
         quorum,
@@ -60,7 +62,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         cluster_id="" if quorum is None else quorum.cluster_id,
         bootstrap_servers=layout.bootstrap_servers,
         kafka_bootstrap_servers=layout.kafka_bootstrap_servers,
-        reported=problem_list(quorum, brokers, controllers.values()),
+        reported=problem_list(quorum, brokers, list(controllers.values())),
         is_test_cluster=cluster is not None and cluster.is_test_cluster,
         bucket=bucket_info(brokers),
     )
@@ -89,7 +91,9 @@ def _controller(
     if node.node_id in responses:
         # A controller that `klamm controller remove` took out of the quorum has no vote, and that is no problem.
         node = replace(node, voter=responses[node.node_id].voter or member is None)
-    return node if member is None else node.with_raft_state(member)
+    if member is None:
+        return node
+    return node.with_raft_state(member).with_raft_contact(quorum, responses.get(node.node_id))
 
 
 def _broker(node: NodeStatus, cluster: DescribeClusterResponse | None) -> NodeStatus:

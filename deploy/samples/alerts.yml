@@ -27,6 +27,14 @@ groups:
           summary: "{{ $labels.instance }} has heard no active controller for {{ $value | humanizeDuration }}"
           description: "If only some brokers say so, they are cut off: look at their network and certificates. If all do, too few controllers run."
 
+      - alert: KafkaLinkBroken
+        expr: klamm_broker_problems{kind="link_broken"} > 0 or klamm_controller_problems{kind="link_broken"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a node that is running"
+          description: "The cluster may not survive the next failure. klamm status names both ends of the link."
+
       - alert: KafkaOfflinePartitions
         expr: sum by (kafka_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 30s
@@ -75,7 +83,7 @@ groups:
           description: "Delete nothing. klamm status says why it waits and what to do."
 
       - alert: KafkaProblemLasts
-        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|compaction_behind|copy_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|compaction_behind|copy_behind|bucket_.*|uploads_behind|backup_behind|link_broken"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind|link_broken"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

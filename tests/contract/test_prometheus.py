@@ -200,6 +200,8 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
         ('klamm_broker_problems{kind="damaged"}', "1x10", "KafkaProblemLasts"),
         ('klamm_broker_problems{kind="damaged"}', "0x7 1x2", None),
         ('klamm_controller_problems{kind="clock_off"}', "1x10", "KafkaProblemLasts"),
+        ('klamm_broker_problems{kind="link_broken"}', "1x10", "KafkaLinkBroken"),
+        ('klamm_controller_problems{kind="link_broken"}', "1x10", "KafkaLinkBroken"),
         ('klamm_broker_problems{kind="uploads_behind"}', "1x10", "KafkaBucketBehind"),
         ('klamm_broker_problems{kind="copy_behind"}', "1x10", "KafkaStandbyBehind"),
         ('klamm_broker_problems{kind="compaction_behind"}', "1x10", "KafkaCompactionBehind"),

@@ -7,7 +7,7 @@ processes are known too. Both build it from the nodes' responses with the functi
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -19,7 +19,7 @@ from .health import is_under_replicated
 from .problems import fault_lines, note_lines
 
 if TYPE_CHECKING:
-    from ....proto.broker_pb2 import BrokerDescription, MetadataResponse, TopicDescription
+    from ....proto.broker_pb2 import BrokerDescription, DescribeClusterResponse, MetadataResponse, TopicDescription
     from ....proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 
 BROKER: Final = "broker"
@@ -56,6 +56,7 @@ class NodeStatus:
     disk: str | None = None  # brokers: "ok", "nearly full" or "full"; None if it is unknown
     kafka_address: str | None = None  # brokers: the address for Kafka clients; `address` is for gRPC
     in_maintenance: bool = False  # brokers: they get no leaderships
+    has_lost_controller: bool = False  # it runs, but has no contact with an active controller
 
     @property
     def state(self) -> str:
@@ -79,9 +80,39 @@ class NodeStatus:
             in_maintenance=broker.in_maintenance,
         )
 
+    def with_session(self, quorum: DescribeQuorumResponse | None, brokers: Sequence[DescribeClusterResponse]) -> Self:
+        """Adds what a broker's metadata cannot tell once it has stopped coming: the controllers may have fenced it.
+
+        :param brokers: the responses of all brokers, which the registration was taken from
+        """
+        is_fenced_since = (
+            quorum is not None
+            and self.node_id in quorum.fenced_brokers
+            and all(broker.metadata_end_offset < quorum.metadata_end_offset for broker in brokers)
+        )
+        return replace(
+            self,
+            fenced=is_fenced_since or self.fenced,
+            has_lost_controller=any(
+                broker.has_lost_controller for broker in brokers if broker.broker_id == self.node_id
+            ),
+        )
+
     def with_raft_state(self, node: QuorumNode) -> Self:
         """Adds what the quorum says about this controller."""
         return replace(self, lag=node.lag if node.lag >= 0 else None, is_leader=node.is_leader)
+
+    def with_raft_contact(self, quorum: DescribeQuorumResponse | None, own: DescribeQuorumResponse | None) -> Self:
+        """Adds whether this controller and the active one have lost each other. `own` is this controller's response."""
+        if quorum is None or not self.voter:
+            return self
+        is_unreached = quorum.controller_id == quorum.active_controller_id and any(
+            node.controller_id == self.node_id and not node.reachable for node in quorum.nodes
+        )
+        knows_no_leader = (
+            own is not None and own.controller_epoch == quorum.controller_epoch and own.active_controller_id < 0
+        )
+        return replace(self, has_lost_controller=is_unreached or knows_no_leader)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +152,7 @@ class ClusterStatus:
 
     @property
     def healthy(self) -> bool:
-        """True if all nodes are running, there is an active controller, all controllers vote, all brokers are unfenced
+        """True if all nodes run and hear an active controller, all controllers vote, all brokers are unfenced
         and have space on their disks, all partitions have all of their replicas, and no node reports a fault.
         """
         return not self.problems
@@ -149,6 +180,12 @@ class ClusterStatus:
             f"{CONTROLLER}-{number} runs, but is not in the quorum: run `klamm controller add {number}`, or stop it"
             for number in self.observers
         ]
+        if self.active_controller is not None:
+            problems += [
+                f"{node.node} does not hear from the active controller, {self.active_controller}"
+                for node in running
+                if node.has_lost_controller
+            ]
         problems += [f"{node.node} is fenced" for node in running if node.fenced]
         problems += [
             f"the disk of {node.node} is full, so that clients cannot write" for node in running if node.disk == "full"
@@ -235,6 +272,19 @@ def bucket_line(bucket: BucketInfo) -> str:
         else f"its newest restore point is {time_span(age_ms)} old"
     )
     return f"{bucket.url} holds {size_text(bucket.size_bytes)} of partitions; {state}"
+
+
+def newest_quorum(responses: Iterable[DescribeQuorumResponse]) -> DescribeQuorumResponse | None:
+    """Returns the response with the newest epoch: that of the active controller, or else of one that knows it."""
+    return max(
+        responses,
+        key=lambda response: (
+            response.controller_epoch,
+            response.controller_id == response.active_controller_id,
+            response.active_controller_id >= 0,
+        ),
+        default=None,
+    )
 
 
 def active_controller(quorum: DescribeQuorumResponse | None) -> str | None:

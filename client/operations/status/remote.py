@@ -3,22 +3,25 @@
 Every broker and controller is asked directly. This reveals a broker that the others see, but that clients cannot reach
 at its advertised address. Controllers are often closed to clients; then the active one reports on the others. It also
 reports on brokers that accept Klamm's clients only from their own machine.
+
+A node may be cut off and know nothing new, so all responses are used, and the newest word on each thing counts.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ....proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse, MetadataRequest
 from ....proto.errors import KafkaError
 from ....proto.identifiers import GRPC_LISTENERS
+from ....proto.links import LinkMap, Node
 from ...config import admin_config
 from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
 from ...network.metadata_cache import bucket_info
-from ...network.problems import problem_list
+from ...network.problems import link_map, problem_list
 from ...network.quorum import ask_controller
 from ...network.transport import call
 from ...structs import BrokerAddress
@@ -31,10 +34,11 @@ from .cluster_status import (
     ClusterStatus,
     NodeStatus,
     cluster_status,
+    newest_quorum,
 )
 
 if TYPE_CHECKING:
-    from ....proto.broker_pb2 import BrokerDescription
+    from ....proto.broker_pb2 import BrokerDescription, MetadataResponse
     from ....proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 
 RESPONSE_MS: Final = 3000
@@ -75,47 +79,91 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         stub = client.channels.stub(BrokerAddress(broker.host, broker.port))
         return await _response(call(stub.DescribeCluster, DescribeClusterRequest(), RESPONSE_MS))
 
-    responses = await asyncio.gather(*map(ask_broker, first.brokers))
-    newest = max((first, *filter(None, responses)), key=lambda response: response.metadata_end_offset)
-    responding = {response.broker_id for response in responses if response is not None}
-    request = MetadataRequest(all_topics=True)
-    brokers = sorted(newest.brokers, key=lambda broker: broker.broker_id)
-    source = next((b for b in brokers if b.broker_id == newest.broker_id), None)
-    metadata = None
-    if source is not None:
-        stub = client.channels.stub(BrokerAddress(source.host, source.port))
-        metadata = await _response(call(stub.GetMetadata, request, RESPONSE_MS))
-    if metadata is None:
-        metadata = await client.call_any("GetMetadata", request, 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS)
-    quorum = newest.quorum if newest.HasField("quorum") else None
-    members = () if quorum is None else quorum.nodes
-    of_controllers = await asyncio.gather(
-        *(_response(ask_controller(_address(node), CONTROLLER_RESPONSE_MS)) for node in members)
-    )
-    controllers = map(_controller, members, of_controllers)
+    direct = [response for response in await asyncio.gather(*map(ask_broker, first.brokers)) if response is not None]
+    of_brokers = list({response.broker_id: response for response in (first, *direct)}.values())
+    relayed = [response.quorum for response in of_brokers if response.HasField("quorum")]
+    of_controllers = await _ask_controllers(_controller_addresses(relayed, of_brokers))
+    newest = max(of_brokers, key=lambda response: response.metadata_end_offset)
+    metadata = await _metadata(client, newest)
+
+    quorum = newest_quorum((*relayed, *of_controllers))
+    own_views = {response.controller_id: response for response in (*relayed, *of_controllers)}
+    linked = _ends_of_broken_links(link_map((*of_brokers, *relayed, *of_controllers)))
+    controllers = [
+        _controller(
+            node, own_views.get(node.controller_id), has_broken_link=Node(True, node.controller_id) in linked
+        ).with_raft_contact(quorum, own_views.get(node.controller_id))
+        for node in (() if quorum is None else quorum.nodes)
+    ]
+    responding = {response.broker_id for response in direct}
+    registered = sorted(newest.brokers, key=lambda broker: broker.broker_id)
+    brokers = [
+        _broker(
+            broker,
+            is_responding=broker.broker_id in responding,
+            has_broken_link=Node(False, broker.broker_id) in linked,
+        ).with_session(quorum, of_brokers)
+        for broker in registered
+    ]
     return cluster_status(
-        (*controllers, *(_broker(broker, is_responding=broker.broker_id in responding) for broker in brokers)),
+        (*controllers, *brokers),
         quorum,
         metadata,
         cluster_id=newest.cluster_id,
         bootstrap_servers=bootstrap_servers,
-        kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, brokers))),
-        reported=problem_list(quorum, filter(None, (first, *responses)), filter(None, of_controllers)),
+        kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, registered))),
+        reported=problem_list(quorum, of_brokers, list(own_views.values())),
         is_test_cluster=newest.is_test_cluster,
-        bucket=bucket_info(filter(None, (first, *responses))),
+        bucket=bucket_info(of_brokers),
         observers=() if quorum is None else [node.controller_id for node in quorum.observers],
         may_describe_cluster=newest.HasField("own_problems"),
     )
+
+
+def _controller_addresses(
+    quorums: Sequence[DescribeQuorumResponse], brokers: Sequence[DescribeClusterResponse]
+) -> set[str]:
+    """Returns where the controllers are. If no broker reaches one, their failed probes still tell."""
+    if (quorum := newest_quorum(quorums)) is not None:
+        return set(map(_address, quorum.nodes))
+    failures = (failure for report in link_map(brokers).recent(0) for failure in report.failures)
+    return {failure.address for failure in failures if failure.target.is_controller}
+
+
+async def _ask_controllers(addresses: Iterable[str]) -> list[DescribeQuorumResponse]:
+    responses = await asyncio.gather(
+        *(_response(ask_controller(address, CONTROLLER_RESPONSE_MS)) for address in addresses)
+    )
+    return [response for response in responses if response is not None]
+
+
+async def _metadata(client: ClusterClient, newest: DescribeClusterResponse) -> MetadataResponse:
+    """Returns all topics, if possible from the broker that has sent `newest`."""
+    request = MetadataRequest(all_topics=True)
+    source = next((broker for broker in newest.brokers if broker.broker_id == newest.broker_id), None)
+    metadata: MetadataResponse | None = None
+    if source is not None:
+        stub = client.channels.stub(BrokerAddress(source.host, source.port))
+        metadata = await _response(call(stub.GetMetadata, request, RESPONSE_MS))
+    return metadata or await client.call_any("GetMetadata", request, 2 * RESPONSE_MS, attempt_ms=RESPONSE_MS)
+
+
+def _ends_of_broken_links(links: LinkMap) -> set[Node]:
+    """Returns nodes that are known to run, even if neither this command nor the active controller reaches them."""
+    broken = links.all_broken_links(0)
+    return {*broken, *(failure.target for failures in broken.values() for failure in failures)}
 
 
 def _address(node: QuorumNode) -> str:
     return str(BrokerAddress(node.host, node.port))
 
 
-def _controller(node: QuorumNode, response: DescribeQuorumResponse | None) -> NodeStatus:
-    is_running = response is not None or node.reachable
+def _controller(
+    node: QuorumNode, response: DescribeQuorumResponse | None, *, has_broken_link: bool = False
+) -> NodeStatus:
+    is_running = response is not None or node.reachable or has_broken_link
     # The leader counts no entry for a controller that was readmitted, until that has its vote back.
-    seems_to_vote = node.reachable and node.log_end_index != 0
+    seems_to_vote = has_broken_link or (node.reachable and node.log_end_index != 0)
     return NodeStatus(
         node=f"{CONTROLLER}-{node.controller_id}",
         role=CONTROLLER,
@@ -129,7 +177,8 @@ def _controller(node: QuorumNode, response: DescribeQuorumResponse | None) -> No
     ).with_raft_state(node)
 
 
-def _broker(broker: BrokerDescription, *, is_responding: bool) -> NodeStatus:
+def _broker(broker: BrokerDescription, *, is_responding: bool, has_broken_link: bool = False) -> NodeStatus:
+    is_running = is_responding or (_is_closed(broker) and (has_broken_link or not broker.fenced))
     process = SHUTTING_DOWN if broker.in_controlled_shutdown else RUNNING
     return NodeStatus(
         node=f"{BROKER}-{broker.broker_id}",
@@ -139,7 +188,7 @@ def _broker(broker: BrokerDescription, *, is_responding: bool) -> NodeStatus:
         address=str(BrokerAddress(broker.host, broker.port)),
         data_folder=None,
         log=None,
-        process=process if is_responding or (_is_closed(broker) and not broker.fenced) else UNREACHABLE,
+        process=process if is_running else UNREACHABLE,
         kafka_address=_kafka_address(broker),
     ).with_registration(broker)
 

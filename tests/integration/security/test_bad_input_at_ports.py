@@ -25,7 +25,7 @@ from harness.raw_client import (
 from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, NewTopic
 from klamm.deploy.local import LocalCluster
-from klamm.proto import broker_pb2, controller_pb2, forwarding_pb2, raft_pb2, replication_pb2
+from klamm.proto import broker_pb2, controller_pb2, forwarding_pb2, links_pb2, raft_pb2, replication_pb2
 from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, ProduceRequest
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 
@@ -134,6 +134,7 @@ def _methods() -> list[tuple[str, str]]:
         ("broker", forwarding_pb2),
         ("controller", controller_pb2),
         ("controller", raft_pb2),
+        ("controller", links_pb2),
     ):
         for service in module.DESCRIPTOR.services_by_name.values():
             found += [(role, f"/{service.full_name}/{method.name}") for method in service.methods]

@@ -1,11 +1,13 @@
-"""Bugs by which the status calls a cluster healthy that is not (rule 44)."""
+"""Bugs by which the status calls a cluster healthy that is not, or names the wrong cause (rule 44)."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from klamm.broker.membership.lifecycle import BrokerLifecycle
+from klamm.cluster.link_watch import LinkWatch
 from klamm.controller.session_driver import SessionDriver
+from klamm.proto.links import LinkMap
 from simulator.mutants.mutant import Mutant, rewrite
 
 MUTANTS: Final = (
@@ -24,5 +26,19 @@ MUTANTS: Final = (
         (44,),
         (rewrite(SessionDriver, "_heartbeat", ('if heartbeat.HasField("problems"):', "if True:")),),
         damage=("segments",),
+    ),
+    Mutant(
+        "dead_node_is_a_broken_link",
+        "A node reports a broken link to every node that does not answer its probes.",
+        "Rule 44: the other node may be dead.",
+        (44,),
+        (rewrite(LinkMap, "broken_links", (" if self._was_running_during(failure, now_ms)", "")),),
+    ),
+    Mutant(
+        "link_reports_not_passed_on",
+        "A node answers a probe with its own report only.",
+        "Rule 44: only a third node can tell that both ends of a broken link are running.",
+        (44,),
+        (rewrite(LinkWatch, "Probe", ("self.reports()", "self.reports()[:1]")),),
     ),
 )

@@ -39,6 +39,13 @@ def test_many_partitions_that_wait_are_one_event_and_so_is_the_end() -> None:
     assert titles(waiting, ProblemList(faults_left_out=50)) == []
 
 
+def test_each_controller_with_a_broken_link_has_its_own_events() -> None:
+    first, second = (Problem("link_broken", "It cannot reach another.", controller_id=number) for number in (1, 2))
+    both = ProblemList(faults=(first, second))
+    assert [title[:12] for title in titles(NOTHING, both)] == ["Controller 1", "Controller 2"]
+    assert [title[:12] for title in titles(both, ProblemList(faults=(first,)))] == ["Controller 2"]
+
+
 def test_the_silence_of_a_node_is_no_good_news() -> None:
     old = ProblemList(faults=(DAMAGED, WAITS), events=(REPAIRED,))
     assert with_last_known(old, NOTHING, lambda _: True) == old

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.proto import controller_pb2, forwarding_pb2, raft_pb2, replication_pb2
+from klamm.proto import controller_pb2, forwarding_pb2, links_pb2, raft_pb2, replication_pb2
 from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.transport.node_identity import (
@@ -69,7 +69,7 @@ def test_a_node_finds_itself_in_its_certificate() -> None:
 
 
 def test_every_call_between_nodes_has_a_rule() -> None:
-    files = (forwarding_pb2, replication_pb2, controller_pb2, raft_pb2)
+    files = (forwarding_pb2, replication_pb2, controller_pb2, raft_pb2, links_pb2)
     methods = {
         f"/{service.full_name}/{method.name}"
         for file in files

@@ -247,3 +247,16 @@ def test_controllers_that_come_back_are_found_again() -> None:
             await client.close()
 
     asyncio.run(main())
+
+
+def test_controllers_that_hang_do_not_keep_another_from_describing_the_quorum() -> None:
+    async def main() -> None:
+        async with FakeQuorum(3) as quorum:
+            client = ControllerClient(quorum.addresses, SystemClock())
+            quorum.nodes[0].hung = quorum.nodes[1].hung = True
+            response = await asyncio.wait_for(client.describe_quorum(timeout_ms=600_000), 30)
+            assert response is not None
+            assert response.controller_id == 2
+            await client.close()
+
+    asyncio.run(main())

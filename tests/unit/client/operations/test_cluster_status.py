@@ -14,9 +14,10 @@ from klamm.client.operations.status.cluster_status import (
     ClusterStatus,
     TopicStatus,
     cluster_status,
+    newest_quorum,
     wait_until_healthy,
 )
-from klamm.proto.broker_pb2 import BrokerDescription, MetadataResponse
+from klamm.proto.broker_pb2 import BrokerDescription, DescribeClusterResponse, MetadataResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.errors import NodeNotReadyError
 
@@ -44,6 +45,47 @@ def test_healthy() -> None:
 )
 def test_not_healthy(status: ClusterStatus) -> None:
     assert not status.healthy
+
+
+@pytest.mark.rules("44")
+@pytest.mark.parametrize(("controllers_offset", "is_fenced"), [(11, True), (9, False)])
+def test_the_newer_word_on_who_is_fenced_counts(controllers_offset: int, is_fenced: bool) -> None:
+    broker = broker_status()
+    quorum = DescribeQuorumResponse(metadata_end_offset=controllers_offset, fenced_brokers=[broker.node_id])
+    response = DescribeClusterResponse(broker_id=broker.node_id, metadata_end_offset=10)
+    assert broker.with_session(quorum, [response]).fenced is is_fenced
+
+
+@pytest.mark.rules("44")
+def test_a_broker_without_contact_is_a_problem_even_if_nobody_has_fenced_it() -> None:
+    response = DescribeClusterResponse(broker_id=broker_status().node_id, has_lost_controller=True)
+    nodes = controller_status(), broker_status().with_session(None, [response])
+    (problem,) = status_with(*nodes).problems
+    assert nodes[1].node in problem
+    assert status_with(*nodes, active_controller=None).problems == ["there is no active controller"]
+
+
+@pytest.mark.rules("44")
+@pytest.mark.parametrize(
+    ("is_reached", "known_leader", "is_healthy"), [(True, 9, True), (False, 9, False), (True, -1, False)]
+)
+def test_a_standby_must_be_in_touch_with_the_active_controller(
+    is_reached: bool, known_leader: int, is_healthy: bool
+) -> None:
+    standby = controller_status()
+    member = QuorumNode(controller_id=standby.node_id, reachable=is_reached)
+    quorum = DescribeQuorumResponse(controller_id=9, active_controller_id=9, nodes=[member])
+    own = DescribeQuorumResponse(controller_id=standby.node_id, active_controller_id=known_leader)
+    assert status_with(standby.with_raft_contact(quorum, own), broker_status()).healthy is is_healthy
+
+
+def test_the_quorum_is_described_by_the_controller_that_knows_most() -> None:
+    deposed = DescribeQuorumResponse(controller_epoch=1, controller_id=1, active_controller_id=1)
+    cut_off = DescribeQuorumResponse(controller_epoch=2, controller_id=2, active_controller_id=-1)
+    standby = DescribeQuorumResponse(controller_epoch=2, controller_id=3, active_controller_id=4)
+    active = DescribeQuorumResponse(controller_epoch=2, controller_id=4, active_controller_id=4)
+    assert newest_quorum([deposed, cut_off, standby, active]) is active
+    assert newest_quorum([deposed, cut_off, standby]) is standby
 
 
 def test_a_controller_that_waits_for_its_vote_is_a_problem() -> None:
