@@ -14,10 +14,10 @@ from typing import Annotated, Any, Final
 import typer
 
 from ..client.security import FILE_VARIABLE
-from ..cluster.process.keepalive import enable_keepalive
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.standing_cluster import exists
 from ..schemas.registry_client import RegistrySettings
+from ..transport.keepalive import enable_keepalive
 from .chosen_registry import RegistryUrl, registry_settings
 from .folder import FOLDER
 from .terminal.output import GIVEN_SERVERS, PROFILE, BootstrapServers, client_errors, reachable_servers, say

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import socket
 
-from .keepalive import enable_keepalive
+from ...transport.keepalive import enable_keepalive
 
 
 def hold_port(host: str, port: int) -> list[socket.socket]:

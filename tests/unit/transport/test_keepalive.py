@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 from klamm.cli.console import listen
 from klamm.cluster.process.held_port import hold_port
-from klamm.cluster.process.keepalive import IDLE_S_MAX, enable_keepalive
+from klamm.transport.keepalive import IDLE_S_MAX, enable_keepalive
 
 if sys.platform == "darwin":
     IDLE_OPTION = socket.TCP_KEEPALIVE

@@ -1,4 +1,4 @@
-"""TCP's keepalive for the listeners of Kafka clients and of HTTP. gRPC has its own pings (`transport/channels.py`).
+"""TCP's keepalive for the listeners of Kafka clients and of HTTP. gRPC has its own pings (`channels.py`).
 
 A NAT or a firewall forgets a connection that has been idle for some minutes, and tells neither end. The client's next
 request then waits for its whole timeout. Most clients do not turn keepalive on, so the server has to.
