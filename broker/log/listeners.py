@@ -6,31 +6,31 @@ its partition to this broker.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol, TypeVar
 
-if TYPE_CHECKING:
-    from .partition_log import PartitionLog
+Log_contra = TypeVar("Log_contra", contravariant=True)
+"""Stands for `PartitionLog`, whose module imports this one."""
 
 
-class DirectoryListener(Protocol):
+class DirectoryListener(Protocol[Log_contra]):
     """The log directory that holds a log; see `PartitionLog.join_directory`."""
 
-    def write_checkpoints(self, log: PartitionLog) -> None:
+    def write_checkpoints(self, log: Log_contra) -> None:
         """Writes the directory's checkpoints at once. Blocks.
 
         :raises OSError: the disk failed.
         """
 
-    def lower_checkpoints(self, log: PartitionLog) -> None:
+    def lower_checkpoints(self, log: Log_contra) -> None:
         """Lowers the recovery point and the log start on disk to those of the log, if they are past them. Blocks.
 
         :raises OSError: the disk failed.
         """
 
-    def flush_wanted(self, log: PartitionLog) -> None:
+    def flush_wanted(self, log: Log_contra) -> None:
         """Starts a flush in the background, because `flush_due` may have become true."""
 
-    def log_failed(self, log: PartitionLog) -> None:
+    def log_failed(self, log: Log_contra) -> None:
         """Handles the failure of a log. It is called in the middle of the operation that has failed."""
 
 

@@ -133,7 +133,7 @@ class PartitionLog:
         self.first_leader_epoch = LeaderEpoch(0)  # the partition's first epoch, even if its records are gone
         self.uploaded_below = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
 
-        self._directory_listener: DirectoryListener | None = None
+        self._directory_listener: DirectoryListener[PartitionLog] | None = None
         self.disk = DiskGauge()
         self.is_moving = False  # True during a move to another log directory, when compaction skips the log
 
@@ -190,7 +190,7 @@ class PartitionLog:
 
     # -- the log directory
 
-    def join_directory(self, listener: DirectoryListener, disk: DiskGauge) -> None:
+    def join_directory(self, listener: DirectoryListener[PartitionLog], disk: DiskGauge) -> None:
         """Makes the log part of a log directory: after it was loaded or created, and again after each move."""
         self._directory_listener = listener
         self.disk = disk

@@ -163,8 +163,7 @@ class ReplicaFetcher:
             self._credit_bytes = 0
             first = keys[:REQUEST_PARTITIONS_MAX]
             window_bytes = self._transport.window_bytes
-            request = self._session.request(self._broker_epoch(), first, credit_for(window_bytes))
-            request.window_bytes = window_bytes
+            request = self._session.request(self._broker_epoch(), first, credit_for(window_bytes), window_bytes)
             await stream.write(request)
             if self._marked:
                 self._has_requests.set()
