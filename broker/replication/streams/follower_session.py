@@ -47,7 +47,7 @@ class Received:
 
     ask: list[PartitionKey] = field(default_factory=list)
     ask_later: list[tuple[PartitionKey, int]] = field(default_factory=list)
-    credit_bytes: int = 0, window_bytes: int = 0
+    credit_bytes: int = 0
 
 
 class FollowerSession:
@@ -72,7 +72,9 @@ class FollowerSession:
         It withdraws the partitions that are no longer followed here, and those that wait for disk space or for their
         guard. Otherwise a leader with a small ISR would take them back into it, although they cannot copy records.
         """
-        request = ReplicaFetchRequest(broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes, window_bytes=window_bytes)
+        request = ReplicaFetchRequest(
+            broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes, window_bytes=window_bytes
+        )
         for key in keys:
             position = request.positions.add(topic_id=key[0], partition=key[1])
             partition = self.partitions.get(key)
