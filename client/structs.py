@@ -427,6 +427,14 @@ class PartitionTiers(NamedTuple):
     bucket_bytes: int
 
 
+class HiddenTopics(NamedTuple):
+    """How many topics the user may not describe, and how many of those lack a replica or a leader."""
+
+    total: int = 0
+    under_replicated: int = 0
+    offline: int = 0
+
+
 class ClusterInfo(NamedTuple):
     """The cluster, as one broker sees it. `quorum` is None if no active controller can be reached."""
 
@@ -441,6 +449,7 @@ class ClusterInfo(NamedTuple):
     is_test_cluster: bool = False  # its brokers were started with --testing
     bucket: BucketInfo | None = None  # None without one, and for a user who may not describe the cluster
     id_floor: int = 0  # after a restore or a forced promotion, new schema ids continue above this number
+    hidden_topics: HiddenTopics = HiddenTopics()  # all 0 for a user who may not describe the cluster
 
 
 class Reassignment(NamedTuple):

@@ -1020,6 +1020,7 @@ class DescribeClusterResponse(_message.Message):
     ID_FLOOR_FIELD_NUMBER: _builtins.int
     LINKS_FIELD_NUMBER: _builtins.int
     HAS_LOST_CONTROLLER_FIELD_NUMBER: _builtins.int
+    HIDDEN_TOPICS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -1054,6 +1055,10 @@ class DescribeClusterResponse(_message.Message):
     def links(self) -> _containers.RepeatedCompositeFieldContainer[_links_pb2.LinkReport]:
         """of all nodes that it knows of; empty for clients that may not describe the cluster"""
 
+    @_builtins.property
+    def hidden_topics(self) -> Global___HiddenTopics:
+        """absent for clients that may not describe the cluster"""
+
     def __init__(
         self,
         *,
@@ -1070,14 +1075,44 @@ class DescribeClusterResponse(_message.Message):
         id_floor: _builtins.int = ...,
         links: _abc.Iterable[_links_pb2.LinkReport] | None = ...,
         has_lost_controller: _builtins.bool = ...,
+        hidden_topics: Global___HiddenTopics | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "hidden_topics", b"hidden_topics", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "has_lost_controller", b"has_lost_controller", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "has_lost_controller", b"has_lost_controller", "hidden_topics", b"hidden_topics", "id_floor", b"id_floor", "is_test_cluster", b"is_test_cluster", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeClusterResponse: _TypeAlias = DescribeClusterResponse  # noqa: Y015
+
+@_typing.final
+class HiddenTopics(_message.Message):
+    """Counts the topics that the client may not describe, so that it does not call the cluster healthy without them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOTAL_FIELD_NUMBER: _builtins.int
+    UNDER_REPLICATED_FIELD_NUMBER: _builtins.int
+    OFFLINE_FIELD_NUMBER: _builtins.int
+    total: _builtins.int
+    under_replicated: _builtins.int
+    """those with a replica that is not in sync"""
+    offline: _builtins.int
+    """those with a partition that has no leader"""
+    def __init__(
+        self,
+        *,
+        total: _builtins.int = ...,
+        under_replicated: _builtins.int = ...,
+        offline: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offline", b"offline", "total", b"total", "under_replicated", b"under_replicated"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HiddenTopics: _TypeAlias = HiddenTopics  # noqa: Y015
 
 @_typing.final
 class BucketDescription(_message.Message):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ...cluster.image import TopicImage
+from ...proto.broker_pb2 import HiddenTopics
 from ...proto.identifiers import NONE_ID
 from ...proto.problems_pb2 import ProblemReport
 
@@ -23,3 +25,10 @@ def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None)
             problem.topic = ""
             problem.message = HIDDEN
             problem.partition = problem.first_offset = problem.end_offset = NONE_ID
+
+
+def count_hidden_topic(hidden: HiddenTopics, topic: TopicImage) -> None:
+    """Adds a topic that the client may not describe to the counts, which tell its health and not its name."""
+    hidden.total += 1
+    hidden.under_replicated += any(len(partition.isr) < len(partition.replicas) for partition in topic.partitions)
+    hidden.offline += any(partition.leader is None for partition in topic.partitions)

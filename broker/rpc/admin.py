@@ -21,7 +21,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, NONE_ID, TopicPartition
 from ...proto.links_pb2 import LinkReport
 from ..access.client import Client
-from ..access.problems import hide_topics
+from ..access.problems import count_hidden_topic, hide_topics
 from ..membership.commands import AdminCommands
 from ..membership.config_description import RESOURCE_TYPES
 from ..membership.reassignments import list_reassignments
@@ -135,9 +135,10 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
 
         Everybody may know the brokers, as over Kafka's protocol. The rest is for operators.
         """
-        quorum = problems = bucket = links = None
+        quorum = problems = bucket = links = hidden_topics = None
         client = self._parts.seen_by(context)
-        if client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
+        is_operator = client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False)
+        if is_operator:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_QUORUM_WAIT_S if self.has_lost_controller() else None):
                     quorum = await self._commands.controller.describe_quorum()
@@ -145,6 +146,8 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             problems = self._parts.replica_manager.partitions.problems.summary()
             bucket = self.describe_bucket()
         image = self._image()
+        if is_operator:
+            hidden_topics = await _hidden_topics(image, client.permissions.sees_topic)
         disks = {disk.broker_id: disk for disk in quorum.disks} if quorum is not None else {}
         response = broker_pb2.DescribeClusterResponse(
             cluster_id=image.cluster_id or "",
@@ -163,6 +166,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             id_floor=self._parts.groups.epoch_floor.current(),
             links=links,
             has_lost_controller=self.has_lost_controller(),
+            hidden_topics=hidden_topics,
         )
         for report in (response.own_problems, response.quorum.problems):
             hide_topics(report, client.permissions.sees_topic)
@@ -309,3 +313,16 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
                 for config in described.configs
             ],
         )
+
+
+async def _hidden_topics(image: MetadataImage, sees_topic: Callable[[str], bool] | None) -> broker_pb2.HiddenTopics:
+    """Counts the topics that a client may not describe. If `sees_topic` is None, it may describe all."""
+    hidden = broker_pb2.HiddenTopics()
+    if sees_topic is None:
+        return hidden
+    time_slice = TimeSlice()
+    for name, topic in image.topics.items():
+        if not sees_topic(name):
+            count_hidden_topic(hidden, topic)
+        await time_slice.pause()
+    return hidden

@@ -31,7 +31,7 @@ def print_status(status: ClusterStatus) -> None:
     if status.topics is None:
         print("topics: unknown, because no broker responds")
     else:
-        _print_topics(status.topics)
+        _print_topics(status.topics, status.hidden_topics.total)
     if status.bucket is not None:
         print(f"bucket: {bucket_line(status.bucket)}")
     for note in status.notes:
@@ -65,8 +65,8 @@ def _broker_row(node: NodeStatus) -> tuple[object, ...]:
     return node.node, node.pid, node.kafka_address, node.address, node.state
 
 
-def _print_topics(topics: Sequence[TopicStatus]) -> None:
-    """Prints all topics with problems, and the others if there are few."""
+def _print_topics(topics: Sequence[TopicStatus], hidden: int) -> None:
+    """Prints all topics with problems, and the others if there are few. `hidden` counts those without permission."""
     healthy = [topic for topic in topics if not topic.under_replicated and not topic.offline]
     shown = topics if len(healthy) <= HEALTHY_TOPICS_SHOWN else [topic for topic in topics if topic not in healthy]
     if shown:
@@ -74,7 +74,9 @@ def _print_topics(topics: Sequence[TopicStatus]) -> None:
         print_table(columns, [_topic_row(topic) for topic in shown], title="topics")
     if len(shown) < len(topics):
         print(f"{len(healthy)} topics have a leader and all replicas for each partition.")
-    if not topics:
+    if hidden:
+        print(f"topics that you may not describe: {hidden}")
+    elif not topics:
         print("topics: none yet")
 
 

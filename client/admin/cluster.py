@@ -31,7 +31,7 @@ from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_every_broker
 from ..network.loop_thread import loop_thread
 from ..network.metadata_cache import broker_info, bucket_info, partition_info
-from ..network.problems import problem_list
+from ..network.problems import hidden_topics, problem_list
 from ..network.quorum import quorum_info
 from ..structs import (
     ClusterInfo,
@@ -240,6 +240,7 @@ class AsyncAdmin(
             is_test_cluster=response.is_test_cluster,
             bucket=bucket_info([response]),
             id_floor=response.id_floor,
+            hidden_topics=hidden_topics(response),
         )
 
     async def describe_configs(

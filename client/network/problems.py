@@ -9,7 +9,7 @@ from ...proto import problems_pb2 as pb
 from ...proto.identifiers import NONE_ID
 from ...proto.links import LinkMap, broken_links_message
 from ...proto.problems import is_fault, kind_name
-from ..structs import Problem, ProblemList
+from ..structs import HiddenTopics, Problem, ProblemList
 
 if TYPE_CHECKING:
     from ...proto.broker_pb2 import DescribeClusterResponse
@@ -98,3 +98,9 @@ def _problem(problem: pb.Problem) -> Problem:
 
 def _known(number: int) -> int | None:
     return None if number < 0 else number
+
+
+def hidden_topics(response: DescribeClusterResponse) -> HiddenTopics:
+    """Returns what a broker says about the topics that this user may not describe."""
+    hidden = response.hidden_topics
+    return HiddenTopics(hidden.total, hidden.under_replicated, hidden.offline)

@@ -43,6 +43,7 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
     needed = _min_insync_replicas(admin, {partition.topic for partition in held})
     return [
         *_lost_majority(cluster.quorum, nodes[broker_id]),
+        *_unchecked_topics(cluster.hidden_topics.total),
         *_too_few_replicas(held, nodes, needed),
         *_last_copies(partitions, nodes, nodes[broker_id], cluster.problems),
     ]
@@ -69,6 +70,11 @@ def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:
     left = sum(node.reachable and node.controller_id != broker for node in quorum.nodes)
     if len(quorum.nodes) > 1 and not is_majority(left, len(quorum.nodes)):
         yield f"only {left} of {len(quorum.nodes)} controllers would be left"
+
+
+def _unchecked_topics(hidden: int) -> Iterator[str]:
+    if hidden:
+        yield f"you need Describe and DescribeConfigs on all topics to check their replicas; you cannot see {hidden}"
 
 
 def _too_few_replicas(

@@ -142,7 +142,7 @@ SECTIONS: Final = {
             """describe_cluster describe_traffic set_broker_maintenance unregister_broker add_controller
             remove_controller update_features""",
             """ClusterInfo, BrokerInfo, BrokerAddress, BucketInfo, QuorumInfo, QuorumNodeInfo, Problem, ProblemList,
-            BrokerTraffic, TopicTraffic, UpgradeType""",
+            HiddenTopics, BrokerTraffic, TopicTraffic, UpgradeType""",
         ),
         _admin(
             "partitions",

@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ....proto.errors import NodeNotReadyError
-from ...structs import DISK_STATES, BucketInfo, ProblemList
+from ...structs import DISK_STATES, BucketInfo, HiddenTopics, ProblemList
 from ..units import size_text
 from ..wording import time_span
 from .health import is_under_replicated
@@ -32,6 +32,7 @@ _TEST_CLUSTER: Final = "this is a test cluster: tests may inject faults and move
 _NO_PERMISSION: Final = "you need Describe on the cluster to see its controllers and what its nodes report"
 _POLL_SECONDS: Final = 0.5
 _NOTHING_REPORTED: Final = ProblemList()
+_NOTHING_HIDDEN: Final = HiddenTopics()
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +145,7 @@ class ClusterStatus:
     bucket: BucketInfo | None = None
     observers: tuple[int, ...] = ()  # the controllers that run, but were not added to the quorum or were removed
     may_describe_cluster: bool = True  # if not, the controllers and the reported problems are unknown
+    hidden_topics: HiddenTopics = _NOTHING_HIDDEN  # these are not in `topics`
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -195,12 +197,14 @@ class ClusterStatus:
             for node in running
             if node.fenced is None and node.role != CONTROLLER
         ]
-        offline = sum(bool(topic.offline) for topic in self.topics)
-        under_replicated = sum(bool(topic.under_replicated) for topic in self.topics)
+        hidden = self.hidden_topics
+        total = hidden.total + len(self.topics)
+        offline = hidden.offline + sum(bool(topic.offline) for topic in self.topics)
+        under_replicated = hidden.under_replicated + sum(bool(topic.under_replicated) for topic in self.topics)
         if offline:
-            problems.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
+            problems.append(f"{offline} of {total} topics have partitions without a leader")
         if under_replicated:
-            problems.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
+            problems.append(f"{under_replicated} of {total} topics have under-replicated partitions")
         return [*problems, *fault_lines(reported)]
 
     def _absence(self, node: NodeStatus) -> str:
@@ -228,7 +232,13 @@ class ClusterStatus:
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
-        return {**asdict(self), "healthy": self.healthy, "problems": self.problems, "notes": self.notes}
+        return {
+            **asdict(self),
+            "hidden_topics": self.hidden_topics._asdict(),
+            "healthy": self.healthy,
+            "problems": self.problems,
+            "notes": self.notes,
+        }
 
 
 def cluster_status(
@@ -244,6 +254,7 @@ def cluster_status(
     bucket: BucketInfo | None = None,
     observers: Iterable[int] = (),
     may_describe_cluster: bool = True,
+    hidden_topics: HiddenTopics = _NOTHING_HIDDEN,
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -260,6 +271,7 @@ def cluster_status(
         bucket=bucket,
         observers=tuple(observers),
         may_describe_cluster=may_describe_cluster,
+        hidden_topics=hidden_topics,
     )
 
 

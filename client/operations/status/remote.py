@@ -21,7 +21,7 @@ from ...config import admin_config
 from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
 from ...network.metadata_cache import bucket_info
-from ...network.problems import link_map, problem_list
+from ...network.problems import hidden_topics, link_map, problem_list
 from ...network.quorum import ask_controller
 from ...network.transport import call
 from ...structs import BrokerAddress
@@ -117,6 +117,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         bucket=bucket_info(of_brokers),
         observers=() if quorum is None else [node.controller_id for node in quorum.observers],
         may_describe_cluster=newest.HasField("own_problems"),
+        hidden_topics=hidden_topics(newest),
     )
 
 

@@ -26,3 +26,26 @@ def test_a_broken_link_between_controllers_is_named_until_it_works_again(tmp_pat
         assert f"controller-{standby} at {lab.name(standby)}:{CONTROLLER_PORT}" in status.stdout
         assert "unreachable" not in status.stdout
         assert cluster.klamm("status", "--wait").returncode == 0
+
+
+def test_the_status_waits_for_the_replicas_of_topics_that_its_user_may_not_see(tmp_path: Path) -> None:
+    """Otherwise, a rolling restart would stop the next node while this one still catches up."""
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+        "super.users": "User:ANONYMOUS",
+    }
+    with (
+        Lab(hosts=2) as lab,
+        Cluster(lab, tmp_path, controllers=(1,), brokers=(1, 2), settings=settings, secure=True) as cluster,
+    ):
+        cluster.create_topic("salaries", [[1, 2]])
+        cluster.klamm("acls", "add", "--allow-principal", "User:bob", "--producer", "--topic", "salaries")
+        cluster.stop(2)
+        wait_for(lambda: list(cluster.partitions("salaries", 1)[0].isr) == [1])
+        status = cluster.klamm("status").stdout
+        assert "1 of 1 topics have under-replicated partitions" in status
+        assert "salaries" not in status and "none yet" not in status
+
+        cluster.start(2)
+        assert cluster.klamm("status", "--wait").returncode == 0

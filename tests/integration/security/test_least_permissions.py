@@ -117,6 +117,15 @@ def test_the_status_does_not_take_a_missing_permission_for_lost_controllers(
     klamm_as(user, "status --wait")
 
 
+def test_no_broker_may_stop_on_the_word_of_a_user_who_cannot_see_all_topics(
+    secure_node: LocalCluster, admin: Admin, tmp_path: Path
+) -> None:
+    user = User(secure_node, tmp_path, [])
+    secure_node.allow(user.name, "describe")
+    output = klamm_as(user, "broker may-stop 1", exit_code=1)
+    assert "Describe and DescribeConfigs on all topics" in output and "orders" not in output
+
+
 def test_setting_up_a_queue(secure_node: LocalCluster, admin: Admin, new_user: NewUser) -> None:
     user = new_user("Setting up a queue", without="jobs.ladder")
     output = klamm_as(user, "queues setup jobs", exit_code=1)
