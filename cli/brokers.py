@@ -183,10 +183,13 @@ def maintenance(
     with connected_admin(bootstrap_servers) as admin:
         admin.set_broker_maintenance(number, wanted)
         led = len(partitions_led_by(admin, number)) if wanted else 0
+        cluster = admin.describe_cluster()
     if not wanted:
         say(f"broker-{number} may lead again. The controllers give its partitions back to it within minutes.")
     elif led:
         say(f"broker-{number} is in maintenance, but still leads {led} partitions that have no other replica in sync.")
+    elif cluster.hidden_topics.total:
+        say(f"broker-{number} is in maintenance, but may still lead partitions of topics that you may not describe.")
     else:
         say(f"broker-{number} is in maintenance, and leads no partition.")
 

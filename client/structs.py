@@ -449,6 +449,7 @@ class ClusterInfo(NamedTuple):
     is_test_cluster: bool = False  # its brokers were started with --testing
     bucket: BucketInfo | None = None  # None without one, and for a user who may not describe the cluster
     id_floor: int = 0  # after a restore or a forced promotion, new schema ids continue above this number
+    may_describe_cluster: bool = True  # False if the user lacks Describe on the cluster
     hidden_topics: HiddenTopics = HiddenTopics()  # all 0 for a user who may not describe the cluster
 
 

@@ -240,6 +240,7 @@ class AsyncAdmin(
             is_test_cluster=response.is_test_cluster,
             bucket=bucket_info([response]),
             id_floor=response.id_floor,
+            may_describe_cluster=response.HasField("own_problems"),
             hidden_topics=hidden_topics(response),
         )
 

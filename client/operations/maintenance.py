@@ -38,6 +38,8 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
     nodes = {broker.broker_id: broker.node_id for broker in cluster.brokers}
     if broker_id not in nodes:
         raise BrokerIdNotRegisteredError(f"there is no broker-{broker_id}")
+    if not cluster.may_describe_cluster:
+        return ["you need Describe on the cluster to check its controllers"]
     partitions = all_partitions(admin)
     held = [partition for partition in partitions if nodes[broker_id] in map(nodes.get, partition.isr)]
     needed = _min_insync_replicas(admin, {partition.topic for partition in held})

@@ -12,8 +12,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, ConfigResourceType
+from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, ConfigResourceType, ProblemList
 from ...client.operations.status.cluster_status import bucket_line
+from ...client.operations.status.problems import fault_lines
 from ...proto.errors import KafkaError, NodeNotReadyError
 from ..shown_settings import entered_value
 from ..site import OFFSETS_MS_MAX, change, if_allowed, render, rows_of, text_of, visit_of
@@ -26,10 +27,12 @@ async def listing(request: Request) -> Response:
     partitions = [partition for topic in topics for partition in topic.partitions]
     moves = await if_allowed(admin.list_partition_reassignments())
     bucket = await _bucket(admin, cluster)
+    faults_of_nodes = tuple(fault for fault in cluster.problems.faults if not fault.topic)
     return render(
         request,
         "brokers.html",
         cluster=cluster,
+        faults=fault_lines(ProblemList(faults_of_nodes)),
         bucket=bucket and bucket_line(bucket),
         leaders=Counter(partition.leader for partition in partitions),
         replicas=Counter(broker for partition in partitions for broker in partition.replicas),

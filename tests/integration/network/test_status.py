@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
+from harness.console_browser import browser
 from harness.network.cluster import CONTROLLER_PORT, Cluster
 from harness.network.lab import Lab
 from harness.waiting import wait_for
 from klamm.client import Admin
+from klamm.console.visitors import Visitors
+
+
+async def brokers_page(cluster: Cluster) -> str:
+    visitors = Visitors(cluster.sdk_settings(), None, with_login=False)
+    try:
+        async with browser(visitors) as client:
+            await client.get(f"/?token={visitors.token}")
+            return (await client.get("/brokers")).text
+    finally:
+        await visitors.close()
 
 
 def test_a_broken_link_between_controllers_is_named_until_it_works_again(tmp_path: Path) -> None:
@@ -22,6 +35,7 @@ def test_a_broken_link_between_controllers_is_named_until_it_works_again(tmp_pat
         with lab.cut(active, standby, one_way=True, port=CONTROLLER_PORT):
             wait_for(lambda: sources_of_broken_links() == {(active, None), (None, active)})
             status = cluster.klamm("status")
+            wait_for(lambda: f"cannot reach controller-{standby}" in asyncio.run(brokers_page(cluster)))
         assert status.returncode == 1
         assert f"controller-{standby} at {lab.name(standby)}:{CONTROLLER_PORT}" in status.stdout
         assert "unreachable" not in status.stdout
@@ -46,6 +60,7 @@ def test_the_status_waits_for_the_replicas_of_topics_that_its_user_may_not_see(t
         status = cluster.klamm("status").stdout
         assert "1 of 1 topics have under-replicated partitions" in status
         assert "salaries" not in status and "none yet" not in status
+        assert "leads no partition." not in cluster.klamm("broker", "maintenance", "on", "1").stdout
 
         cluster.start(2)
         assert cluster.klamm("status", "--wait").returncode == 0

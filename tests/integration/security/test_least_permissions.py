@@ -121,6 +121,8 @@ def test_no_broker_may_stop_on_the_word_of_a_user_who_cannot_see_all_topics(
     secure_node: LocalCluster, admin: Admin, tmp_path: Path
 ) -> None:
     user = User(secure_node, tmp_path, [])
+    output = klamm_as(user, "broker may-stop 1", exit_code=1)
+    assert "Describe on the cluster" in output and "no active controller" not in output
     secure_node.allow(user.name, "describe")
     output = klamm_as(user, "broker may-stop 1", exit_code=1)
     assert "Describe and DescribeConfigs on all topics" in output and "orders" not in output
