@@ -27,7 +27,7 @@ _REVERT: Final = """try:
             if hasattr(item, "proposal"):
                 before = item.leader.state.isr
                 item.leader.state.isr = IsrState.settled(before.committed, before.partition_epoch)
-        return True"""
+        return []"""
 """The real time-out is 10 s, with retries in between: longer than most faults last."""
 
 MUTANTS: Final = (
@@ -112,7 +112,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 CommandSender,
-                "_send_some",
+                "_send",
                 ("response = await self._submit_until_answered(command, broker_epoch)", _REVERT),
             ),
             rewrite(LeaderState, "_high_watermark_effects", (" or self._waits_for(follower, now_ms)", "")),

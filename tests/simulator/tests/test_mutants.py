@@ -8,6 +8,7 @@ from types import FunctionType
 from typing import Any
 
 import pytest
+from harness.documented import documented_rules
 from harness.marked_tests import marked_tests
 from klamm.controller.decisions import brokers, state
 from simulator.damage.faults import DAMAGE_FAULTS
@@ -16,12 +17,10 @@ from simulator.faults import FAULTS
 from simulator.mutants import MUTANTS, Mutant, table
 from simulator.mutants.hunt import SCRIPTED_TEST, Result, hunt_with_seeds
 from simulator.mutants.mutant import rewrite
-from simulator.schedule import PROFILES, SCRIPTS
+from simulator.schedule import BAD_LINKS, PROFILES, SCRIPTS
 from simulator.worlds.table import WORLDS, World
 
-RULES = {*range(52), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
-RULES |= {f"S{number}" for number in range(1, 12)} | {f"D{number}" for number in range(1, 6)}
-RULES |= {f"B{number}" for number in range(1, 15)}
+RULES = ["0", *documented_rules()]  # 0 stands for a failure that no rule describes
 
 
 def _code_of(found: Any) -> Any:
@@ -42,7 +41,7 @@ def test_a_mutant_changes_the_running_code_while_it_is_planted_and_leaves_it_as_
     assert mutant.changes
     assert mutant.rules
     assert mutant.world in WORLDS
-    assert all(rule in RULES for rule in mutant.rules)
+    assert all(str(rule) in RULES for rule in mutant.rules)
     assert set(mutant.prefer) <= set(PROFILES)
     assert set(mutant.damage) <= {*KINDS, BLACKOUT}
     places = [(change.owner, change.name) for change in mutant.changes]
@@ -127,7 +126,7 @@ def test_a_seed_that_also_fails_without_the_mutant_has_not_found_it(monkeypatch:
 
 
 def test_every_kind_of_fault_that_a_plan_may_have_is_there() -> None:
-    kinds = {kind for profile in PROFILES.values() for kind in profile}
+    kinds = {kind for profile in PROFILES.values() for kind in profile} | set(BAD_LINKS)
     steps = {step for script in SCRIPTS.values() for _, step in script}
     assert kinds - set(SCRIPTS) <= set(FAULTS)
     assert steps <= set(FAULTS)
