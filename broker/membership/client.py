@@ -6,8 +6,8 @@ whether they are active. A broken stream starts a new search at once, so that th
 commands in progress move to the next active controller together.
 
 While the active controller does not answer, the metadata comes from a standby that has newer records. That never counts
-as contact with the active controller, because the standby may be cut off too. In normal times, the broker asks each
-standby once a second, so that the controllers know which of them hears the most brokers (rule 52).
+as contact with the active controller, because the standby may be cut off too. While it sends heartbeats, the broker
+also asks each standby once a second, so that the controllers know which of them hears the most brokers (rule 52).
 """
 
 from __future__ import annotations
@@ -142,7 +142,6 @@ class ControllerClient:
         self._active: ActiveController | None = None
         self._standby: Standby | None = None  # the source of the metadata, only during a search
         self._moved_at: dict[ControllerLink, int] = {}  # the offset at which the metadata stream last moved there
-        self._greeter: asyncio.Task[None] | None = None
         self._epoch_seen = 0
         self._changed = asyncio.Event()
         self._search: asyncio.Task[None] | None = None
@@ -393,7 +392,7 @@ class ControllerClient:
     async def close(self) -> None:
         """Closes all channels."""
         self._closed = True
-        await end_tasks(self._search, self._greeter)
+        await end_tasks(self._search)
         for link in self._links.values():
             await link.close()
 
@@ -434,11 +433,15 @@ class ControllerClient:
             discovered.link.address,
         )
         self._wake()
-        if self._greeter is None and self._network.socket_dir is None:  # on one machine, no link can break
-            self._greeter = keep_running(self._greet_standbys, name="greet-standbys")
 
-    async def _greet_standbys(self) -> None:
-        """Lets the standbys hear this broker. During a search they do so anyway. Runs until it is cancelled."""
+    async def greet_standbys(self) -> None:
+        """Lets the standbys hear this broker, until it is cancelled. During a search they do so anyway.
+
+        Run it only while heartbeats are sent. Otherwise each standby would hear more brokers than the active
+        controller, and the role would go round in a circle (rule 52).
+        """
+        if self._network.socket_dir is not None:  # on one machine, no link can break
+            return
         probes: _Probes = {}
         try:
             while True:

@@ -33,7 +33,7 @@ from ...proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeat
 from ...proto.errors import DuplicateBrokerRegistrationError, ErrorCode, error_for
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.problems_pb2 import ProblemReport
-from ...transport.background import start_awaited, start_task
+from ...transport.background import keep_running, start_awaited, start_task
 from ...transport.cancellation import end_tasks
 from .client import ActiveController, ControllerClient, ControllerReplacedError, jittered
 from .registration import Registration
@@ -284,6 +284,7 @@ class BrokerLifecycle:
         epoch = self.broker_epoch
         call: BrokerSessionCall = active.link.stub.BrokerSession()
         sender = start_task(self._send(call, epoch), name="heartbeat-writer", on_fatal=self._on_fatal)
+        greeter = keep_running(self._client.greet_standbys, name="greet-standbys")
         try:
             while True:
                 response = await self._next_response(active, call)
@@ -305,7 +306,7 @@ class BrokerLifecycle:
         finally:
             self._answered_ms = None  # the controllers may fence a broker soon after its stream broke
             call.cancel()
-            await end_tasks(sender)
+            await end_tasks(sender, greeter)
 
     def _keep_within(self, session_timeout_ms: int) -> None:
         """Shortens the heartbeat interval if it is too long for the session time-out, which would fence this broker."""

@@ -122,6 +122,29 @@ def test_brokers_that_die_hang_or_flap_cause_no_hand_over() -> None:
 
 
 @pytest.mark.rules("52")
+def test_a_broker_that_takes_long_to_close_its_logs_causes_no_hand_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its heartbeats have ended by then. If the standbys still heard it, each would seem better than the active one."""
+
+    async def script(world: ClusterWorld) -> None:
+        before = active(world)
+        epoch = image(before).controller_epoch
+        broker = world.brokers[1]
+        assert broker.server is not None
+        close_logs = broker.server._close_logs
+
+        async def close_slowly(clean: bool) -> None:
+            await asyncio.sleep(LASTING_S)
+            await close_logs(clean)
+
+        monkeypatch.setattr(broker.server, "_close_logs", close_slowly)
+        broker.request_stop()
+        await asyncio.sleep(LASTING_S)
+        assert image(before).controller_epoch == epoch
+
+    run(script)
+
+
+@pytest.mark.rules("52")
 @pytest.mark.mutant("metadata_only_from_the_active_controller")
 def test_a_broker_learns_from_a_standby_that_it_is_fenced_and_stays_out_of_touch() -> None:
     async def script(world: ClusterWorld) -> None:
