@@ -22,6 +22,10 @@ BROKEN_AFTER_MS: Final = 6_000
 REPORT_AGE_MS_MAX: Final = 12_000
 """Older reports are forgotten, so a node that has died is no longer the end of a broken link."""
 REPORTS_MAX: Final = 2_000
+_FAILURES_MAX: Final = 32
+"""For each report that is received. In a cluster without security anybody can send one, and all nodes pass it on."""
+_ADDRESS_LENGTH_MAX: Final = 260
+"""Enough for the longest host name and a port."""
 _TARGETS_SHOWN: Final = 5
 
 
@@ -66,12 +70,12 @@ class Report(NamedTuple):
         failures = tuple(
             Failure(
                 Node.from_message(failed.target),
-                failed.address,
+                failed.address[:_ADDRESS_LENGTH_MAX],
                 made_ms - failed.first_ms,
                 made_ms - failed.last_ms,
                 failed.time_ms,
             )
-            for failed in report.failures
+            for failed in report.failures[:_FAILURES_MAX]
         )
         return cls(Node.from_message(report.node), made_ms - report.running_ms, made_ms, failures)
 

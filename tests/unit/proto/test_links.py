@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 from klamm.proto.links import (
     BROKEN_AFTER_MS,
     FAILED_PROBE_MS_MAX,
     REPORT_AGE_MS_MAX,
+    REPORTS_MAX,
     Failure,
     LinkMap,
     Node,
@@ -53,6 +55,16 @@ def test_an_older_report_does_not_replace_a_newer_one() -> None:
     links = LinkMap()
     links.merge([newer.to_message(NOW_MS), older.to_message(NOW_MS)], NOW_MS)
     assert links.recent(NOW_MS) == [newer]
+
+
+def test_only_a_bounded_part_of_a_report_is_kept() -> None:
+    """In a cluster without security anybody can send one, and every node would keep it and pass it on."""
+    failures = tuple(Failure(Node(False, broker_id), "a" * 1_000, 0, NOW_MS, 7) for broker_id in range(1_000))
+    links = LinkMap()
+    links.merge([Report(BROKER, 0, NOW_MS, failures).to_message(NOW_MS)], NOW_MS)
+    (kept,) = links.recent(NOW_MS)
+    assert kept.failures
+    assert REPORTS_MAX * kept.to_message(NOW_MS).ByteSize() < GRPC_MESSAGE_BYTES_MAX
 
 
 def test_the_message_names_a_bounded_number_of_targets_with_their_addresses() -> None:
