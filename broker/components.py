@@ -218,7 +218,9 @@ class BrokerComponents:
             full_brokers=lambda: self.lifecycle.full_brokers,
             send_heartbeat=self.lifecycle.send_heartbeat,
             verifier=self.transactions.verifier,
-            transport=GrpcReplicaTransport(config.network, config.replica_receive_buffer_bytes),
+            transport=GrpcReplicaTransport(
+                config.network, config.replica_receive_buffer_bytes, lambda: len(self.image().brokers)
+            ),
         )
         for kind, note in config.openings.items() if config.worker_of is None else ():
             self.replica_manager.partitions.problems.report("", NONE_ID, kind, note)

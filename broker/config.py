@@ -179,7 +179,16 @@ class BrokerConfig:
         parse_int(minimum=-1),
         "About how much a follower can receive from each leader per round trip. Raise it to fill a "
         "[long link](../operations/troubleshooting.md#slow-networks). Values below the default have no effect, and "
-        "those above 64 MiB count as 64 MiB, or as less under a [memory limit](../security/memory.md#all-limits).",
+        "all leaders share a [limit](../security/memory.md#all-limits) of 128 MiB.",
+    )
+    receive_buffer_bytes: int = setting(
+        "socket.receive.buffer.bytes",
+        1024 * 1024,
+        parse_int(minimum=-1),
+        "About how much a producer can send to the gRPC port per round trip. Raise it to fill a "
+        "[long link](../operations/troubleshooting.md#slow-networks). Values below the default have no effect, and "
+        "those above 16 MiB count as 16 MiB. A [memory limit](../security/memory.md#all-limits) reduces the result. "
+        "For Kafka clients, the kernel chooses the size.",
     )
     controlled_shutdown_timeout_ms: int = setting(
         "controlled.shutdown.timeout.ms",

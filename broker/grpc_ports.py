@@ -19,7 +19,7 @@ from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, links_pb2_grpc, record
 from ..proto.errors import KafkaError
 from ..proto.identifiers import GRPC_LISTENER
 from ..proto.operating_system import can_share_held_port
-from ..transport.channels import WINDOW_BYTES, broker_server, node_server, open_node_port, open_port
+from ..transport.channels import broker_server, node_server, open_node_port, open_port, window_for
 from ..transport.node_network import SocketDirectoryError
 from ..transport.tls.certificates import Certificates
 from .components import BrokerComponents, GrpcServices
@@ -35,6 +35,8 @@ NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Links", "klamm.v1.Repli
 
 _WINDOW_BYTES_MIN: Final = 64 * 1024
 """HTTP/2 lets a client send this much before it has learned the server's window."""
+_WINDOW_BYTES_MAX: Final = 16 * 1024 * 1024
+"""A producer that must wait fills its window, and a user whose windows exceed `grpc_arriving` is disconnected."""
 
 
 class GrpcPorts:
@@ -117,11 +119,12 @@ class GrpcPorts:
         listen = listener.listen
         tls = listener.security.tls
         require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
+        window_bytes = min(window_for(self._config.receive_buffer_bytes), _WINDOW_BYTES_MAX)
         server = broker_server(
             *self._guards(components, services),
             connections_max=connections_max,
             setup_timeout_ms=self._config.network.setup_timeout_ms,
-            window_bytes=MEMORY_SCALE.of(WINDOW_BYTES, at_least=_WINDOW_BYTES_MIN),
+            window_bytes=MEMORY_SCALE.of(window_bytes, at_least=_WINDOW_BYTES_MIN),
         )
         try:
             self.ports[listener.name] = open_port(server, str(listen), certificates, require_client=require_client)

@@ -47,8 +47,7 @@ _IGNORED: Final = {
         num.io.threads num.network.threads num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads
         offsets.topic.compression.codec producer.purgatory.purge.interval.requests queued.max.requests
         request.timeout.ms sasl.oauthbearer.jwks.endpoint.retry. server.max.startup.time.ms
-        socket.connection.setup.timeout.max.ms socket.listen.backlog.size socket.receive.buffer.bytes
-        socket.send.buffer.bytes
+        socket.connection.setup.timeout.max.ms socket.listen.backlog.size socket.send.buffer.bytes
         transaction.abort.timed.out.transaction.cleanup.interval.ms
         transaction.remove.expired.transaction.cleanup.interval.ms unclean.leader.election.interval.ms
     """,

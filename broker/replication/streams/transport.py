@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 import grpc
@@ -18,8 +19,8 @@ from ....transport.node_network import TCP, NodeNetwork
 
 _RANGE_SECONDS: Final = 30.0
 """Enough for a large batch. A broker that is down or cut off fails sooner, because it takes no connection."""
-RECEIVE_BUFFER_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The largest window for the stream from each leader. A memory limit reduces it, like the broker's other buffers."""
+RECEIVE_BUFFERS_BYTES_MAX: Final = 128 * 1024 * 1024
+"""For the windows of the streams from all leaders. A memory limit reduces it, like the broker's other buffers."""
 
 
 class ReplicaStream(Protocol):
@@ -89,10 +90,27 @@ class _GrpcReplicaStream:
 class GrpcReplicaTransport:
     """Streams over gRPC."""
 
-    def __init__(self, network: NodeNetwork = TCP, receive_buffer_bytes: int = WINDOW_BYTES) -> None:
-        """Creates the transport. `receive_buffer_bytes` is the value of replica.socket.receive.buffer.bytes."""
+    def __init__(
+        self,
+        network: NodeNetwork = TCP,
+        receive_buffer_bytes: int = WINDOW_BYTES,
+        count_brokers: Callable[[], int] = lambda: 1,
+    ) -> None:
+        """Creates the transport.
+
+        :param receive_buffer_bytes: the value of replica.socket.receive.buffer.bytes
+        :param count_brokers: returns how many brokers and workers the cluster has, including this one
+        """
         self._network = network
-        self.window_bytes: Final = window_for(min(receive_buffer_bytes, MEMORY_SCALE.of(RECEIVE_BUFFER_BYTES_MAX)))
+        self._receive_buffer_bytes = receive_buffer_bytes
+        self._count_brokers = count_brokers
+
+    @property
+    def window_bytes(self) -> int:
+        """The window of a new stream. It cannot shrink later, so it leaves room for a stream from every broker."""
+        leaders_max = max(1, self._count_brokers() - 1)
+        share_bytes = MEMORY_SCALE.of(RECEIVE_BUFFERS_BYTES_MAX) // leaders_max
+        return window_for(min(self._receive_buffer_bytes, share_bytes))
 
     def open(self, endpoint: Endpoint) -> ReplicaStream:
         return _GrpcReplicaStream(endpoint, self._network, self.window_bytes)

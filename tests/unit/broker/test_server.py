@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 from klamm.broker.config import BrokerConfig
@@ -18,6 +19,7 @@ from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.readiness import Readiness
 from klamm.broker.server import BrokerServer
+from klamm.cluster.memory_scale import MEMORY_SCALE
 from klamm.cluster.process.standard_services import Health
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.proto.errors import KafkaError, KafkaStorageError
@@ -111,6 +113,35 @@ def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: P
         await ports.stop(0)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("buffer_bytes", "memory_factor", "window_kib"),
+    [
+        (-1, 1.0, 1024),
+        (102_400, 1.0, 1024),
+        (8 << 20, 1.0, 8192),
+        (1 << 30, 1.0, 16384),
+        (102_400, 1 / 8, 128),
+        (8 << 20, 1 / 8, 1024),
+    ],
+)
+def test_the_receive_buffer_raises_the_window_for_clients_as_far_as_memory_allows(
+    buffer_bytes: int, memory_factor: float, window_kib: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "node.properties"
+    path.write_text(
+        f"node.id=1\nlog.dirs={tmp_path}\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
+        f"listeners=GRPC://127.0.0.1:9192\nsocket.receive.buffer.bytes={buffer_bytes}\n"
+    )
+    config = BrokerConfig.load(path)
+    (listener,) = config.grpc_listeners
+    broker_server = MagicMock()
+    monkeypatch.setattr(MEMORY_SCALE, "factor", memory_factor)
+    monkeypatch.setattr("klamm.broker.grpc_ports.broker_server", broker_server)
+    components = MagicMock(grpc_services={listener.name: MagicMock()})
+    GrpcPorts(config)._bind_for_clients(listener, components, None)
+    assert broker_server.call_args.kwargs["window_bytes"] == window_kib * 1024
 
 
 @pytest.mark.rules("26")

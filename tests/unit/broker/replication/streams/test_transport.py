@@ -64,4 +64,11 @@ def test_the_receive_buffer_raises_the_window_as_far_as_memory_allows(
     buffer_bytes: int, memory_factor: float, window_mib: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(MEMORY_SCALE, "factor", memory_factor)
-    assert GrpcReplicaTransport(receive_buffer_bytes=buffer_bytes).window_bytes == window_mib << 20
+    transport = GrpcReplicaTransport(receive_buffer_bytes=buffer_bytes, count_brokers=lambda: 3)
+    assert transport.window_bytes == window_mib << 20
+
+
+@pytest.mark.parametrize(("other_brokers", "window_mib"), [(0, 128), (2, 64), (8, 16), (1_000, 1)])
+def test_the_windows_for_all_leaders_share_one_budget(other_brokers: int, window_mib: int) -> None:
+    transport = GrpcReplicaTransport(receive_buffer_bytes=1 << 30, count_brokers=lambda: 1 + other_brokers)
+    assert transport.window_bytes == window_mib << 20
