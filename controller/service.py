@@ -255,7 +255,6 @@ class ControllerService(ControllerServicer):
             log_end_index=log_end_index,
             lag=lag,
             is_leader=node_id == active_id,
-            contacts=None if self._contacts is None else self._contacts.of(node_id),
             last_heard_ms=heard_ms,
             last_caught_up_ms=caught_up_ms,
         )
