@@ -46,6 +46,7 @@ _WILDCARDS: Final = frozenset({"0.0.0.0", "::"})
 _EVERYWHERE: Final = Address("0.0.0.0", 0)
 
 _RAFT: Final = RaftConfig()
+_RAFT_TIMEOUTS: Final = ("election_timeout_ms_min", "election_timeout_ms_max", "leader_fallback_timeout_ms")
 _QUORUM_ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
@@ -94,7 +95,8 @@ class QuorumConfig(RaftConfig):
         _RAFT.election_timeout_ms_min,
         parse_int(minimum=20, maximum=60_000),
         "How long a controller waits without hearing from the leader before it starts an election. Each controller "
-        "picks a random time between this and the maximum.",
+        "picks a random time between this and the maximum. Unless one of the quorum's three timeouts is set, they grow "
+        "with the number of partitions, like `broker.session.timeout.ms`.",
     )
     election_timeout_ms_max: int = setting(
         "controller.quorum.election.timeout.max.ms",
@@ -164,7 +166,8 @@ class ControllerConfig:
         2_000,
         parse_int(minimum=100, maximum=3_600_000),
         "A broker that sends no heartbeat for this long is fenced: it loses its leaderships until it is back. If its "
-        "process runs and is only held up, its `broker.stall.grace.ms` comes first.",
+        "process runs and is only held up, its `broker.stall.grace.ms` comes first. Unless it is set, it grows by "
+        "1 ms for each partition beyond 1,000, by at most 5 s.",
     )
     crash_grace_ms: int = setting(
         "broker.crash.grace.ms",
@@ -224,6 +227,8 @@ class ControllerConfig:
 
     # The fields below have no keys of their own.
     listen: Address
+    has_default_session_timeout: bool = True  # only the defaults grow with the cluster (size_allowance.py)
+    has_default_raft_timeouts: bool = True
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
 
     @classmethod
@@ -277,6 +282,8 @@ class ControllerConfig:
             network=network,
             monitoring=monitoring,
             listen=listen,
+            has_default_session_timeout=not values.is_given(key_of(cls, "session_timeout_ms")),
+            has_default_raft_timeouts=not any(values.is_given(key_of(QuorumConfig, name)) for name in _RAFT_TIMEOUTS),
             remarks=(
                 *remarks,
                 *_even_quorum_remarks(len(given.voters)),

@@ -2,7 +2,7 @@
 
 While a broker is away, others lead its partitions, and they go on leading after it has returned. Like Kafka's KRaft
 controllers, this checks every `leader.imbalance.check.interval.seconds`, and elects the preferred leader wherever that
-is possible, a limited number at a time.
+is possible. It does so in steps, because writes to a partition wait while its leader changes.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ from .active_controller import ActiveController
 
 logger = logging.getLogger(__name__)
 
-ELECTIONS_MAX: Final = 1_000
-"""The maximum per check, as in Kafka. The next check does the rest."""
+ELECTIONS_MAX: Final = 250
+"""The maximum per step."""
+STEP_PAUSE_S: Final = 0.5
+"""Time for the brokers to apply a step, and for clients to follow, before the next one."""
 
 _SETTLE_S: Final = 40.0
 """How long a broker must have been back. It may have a new address, and DNS often keeps the old one for 30 seconds."""
@@ -65,8 +67,8 @@ def imbalanced(
 async def balance_once(
     controller: ActiveController, full: AbstractSet[int] = frozenset(), damaged: Replicas = frozenset()
 ) -> int:
-    """Proposes one election for all such partitions, and returns their number."""
-    wanted = imbalanced(controller.image, full=full, damaged=damaged) if controller.is_active else []
+    """Proposes one election for up to `ELECTIONS_MAX` such partitions, and returns how many got their leader."""
+    wanted = imbalanced(controller.image, ELECTIONS_MAX, full, damaged) if controller.is_active else []
     if not wanted:
         return 0
     election = ElectLeadersCommand(
@@ -75,7 +77,9 @@ async def balance_once(
     )
     response = await controller.propose(Command(request_id=uuid.uuid4().bytes, elect_leaders=election))
     logger.info("leaders_balanced partitions=%d error=%s", len(wanted), ErrorCode.of(response.error_code).name)
-    return len(wanted)
+    if response.error_code:
+        return 0
+    return len(wanted) - sum(outcome.error_code != ErrorCode.NONE for outcome in response.elect_leaders.partitions)
 
 
 async def keep_balanced(
@@ -90,6 +94,13 @@ async def keep_balanced(
         await asyncio.sleep(interval_s - settle_s)
         known_epochs = {broker.broker_epoch for broker in controller.image.brokers.values()}
         await asyncio.sleep(settle_s)
-        brokers = controller.image.brokers.values()
-        just_started = {broker.broker_id for broker in brokers if broker.broker_epoch not in known_epochs}
-        await balance_once(controller, full_brokers() | just_started, damaged())
+        while True:
+            excluded = full_brokers() | _started_since(controller, known_epochs)
+            if await balance_once(controller, excluded, damaged()) < ELECTIONS_MAX:
+                break
+            await asyncio.sleep(STEP_PAUSE_S)
+
+
+def _started_since(controller: ActiveController, known_epochs: AbstractSet[int]) -> set[int]:
+    brokers = controller.image.brokers.values()
+    return {broker.broker_id for broker in brokers if broker.broker_epoch not in known_epochs}

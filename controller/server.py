@@ -52,6 +52,7 @@ from .raft.quorum_folder import MARKER, check_unformatted, format_new, joins_lat
 from .raft.transport import GrpcRaftTransport
 from .service import ControllerService
 from .session_driver import SessionDriver
+from .size_allowance import SizeAllowance, no_allowance
 from .state_machine import MetadataStateMachine
 
 STOP_GRACE_S: Final = 0.3
@@ -127,6 +128,7 @@ class ControllerServer:
             voters=lambda: self.voters,
         )
         self._contacts = self._track_contacts()
+        allowance = SizeAllowance(clock, lambda: self._machine.image.partition_count)
         self._transport = GrpcRaftTransport(network=config.network, clocks=clocks, contacts=self._contacts)
         voters, self._own, self._bootstrap = _way_to_quorum(config, file_system)
         self._raft = RaftNode(
@@ -142,6 +144,7 @@ class ControllerServer:
             file_system=file_system or DiskFiles(self._spare),
             decision_version=METADATA_VERSION,
             on_file_repaired=self._file_repaired,
+            allowance_ms=allowance.current_ms if config.has_default_raft_timeouts else no_allowance,
         )
         self._recovery = UncleanRecovery(
             self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
@@ -156,6 +159,7 @@ class ControllerServer:
             contacts=self._contacts,
             is_port_closed=partial(refuses_connections, config.network),
             controllers=self._changed_controllers,
+            allowance_ms=allowance.current_ms if config.has_default_session_timeout else no_allowance,
         )
         self._recovery_notices = RecoveryNotices(self._problems)
         self._machine.on_change = self._image_changed
@@ -314,7 +318,9 @@ class ControllerServer:
         )
 
     def _became_active(self) -> None:
-        self._sessions.became_active(self._controller)
+        # Where the roles run in processes of their own, a broker and a controller may have the same id by chance.
+        nodes = self.voters if self._with_broker else ()
+        self._sessions.became_active(self._controller, {node for node in nodes if not self._raft.is_reachable(node)})
         self._recovery_notices.image_changed(self._machine.image)
 
     def _resigned(self) -> None:

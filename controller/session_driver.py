@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Sequence
 from functools import partial
 from typing import Final
 
@@ -32,12 +32,14 @@ from .elections.unclean_recovery import UncleanRecovery
 from .node_clocks import NodeClocks
 from .sessions import (
     FAILED_PROPOSAL_RETRY_MS,
+    SHUTDOWN_STEP_PARTITIONS,
     BrokerSessions,
     HeartbeatResult,
     Proposal,
     ProposeFence,
     ProposeUnfence,
 )
+from .size_allowance import no_allowance
 from .state_machine import MetadataStateMachine
 
 logger = logging.getLogger(__name__)
@@ -96,11 +98,13 @@ class SessionDriver:
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
         clocks: NodeClocks | None = None,
         contacts: Contacts | None = None,
+        allowance_ms: Callable[[], int] = no_allowance,
     ) -> None:
         """Creates the driver.
 
         `is_port_closed` is `refuses_connections` for this network.
         `controllers` are those that brokers should know, if they can be others than in the configuration.
+        `allowance_ms` returns what the size of the cluster adds to `session_timeout_ms`.
         """
         self._is_port_closed = is_port_closed
         self._controllers = controllers
@@ -109,8 +113,9 @@ class SessionDriver:
         self._clock = clock
         self._machine = machine
         self._recovery = recovery
-        self._session_timeout_ms = session_timeout_ms
-        self._sessions = BrokerSessions(session_timeout_ms=session_timeout_ms, crash_grace_ms=crash_grace_ms)
+        self._sessions = BrokerSessions(
+            session_timeout_ms=session_timeout_ms, crash_grace_ms=crash_grace_ms, allowance_ms=allowance_ms
+        )
         self._crash_grace_ms = crash_grace_ms
         # A tick detects silent brokers. Anything due sooner (the grace of a broken stream) has its own timer.
         self._tick_interval_ms = max(self._sessions.tick_interval_ms, min(session_timeout_ms // 10, TICK_MS_MAX))
@@ -120,15 +125,23 @@ class SessionDriver:
         self.full_brokers: frozenset[int] = frozenset()
         """Brokers whose disks are full or nearly so, as they last reported."""
         self._tasks: set[asyncio.Task[None]] = set()
-        self._probes: dict[BrokerId, asyncio.Task[None]] = {}  # of the brokers whose streams broke
+        self._probes: dict[BrokerId, asyncio.Task[None]] = {}  # of the brokers that may have died
         self._timer: asyncio.TimerHandle | None = None
 
-    def became_active(self, proposer: ActiveController) -> None:
-        """Begins the sessions when this controller becomes active, with a full timeout for every broker."""
+    def became_active(self, proposer: ActiveController, lost_nodes: Container[int] = ()) -> None:
+        """Begins the sessions when this controller becomes active, with a full timeout for every broker.
+
+        :param lost_nodes: the combined nodes whose controllers cannot be reached. Their brokers have probably died with
+            them, and are probed. The others are not: behind a firewall that rejects the controllers, every election
+            would fence all brokers.
+        """
         self._proposer = proposer
         self._sessions.became_active(self._machine.image, self._clock.monotonic_ms())
         self._recovery.image_changed(self._machine.image)
         self._tick()
+        for broker in self._machine.image.brokers.values():
+            if broker.node_id in lost_nodes and not broker.fenced:
+                self._start_probe(broker.broker_id, broker.broker_epoch)
 
     def resigned(self) -> None:
         """Ends all streams when this controller is no longer active, so that brokers look for the next active one."""
@@ -214,9 +227,12 @@ class SessionDriver:
             broker_epoch = BrokerEpoch(heartbeat.broker_epoch)
             self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
             self._act()
-            self._act_after(self._crash_grace_ms + 1)
-            self._probes[broker_id] = start_task(self._probe(broker_id, broker_epoch), name="session-probe")
-            self._keep(self._probes[broker_id])
+            self._start_probe(broker_id, broker_epoch)
+
+    def _start_probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
+        self._act_after(self._crash_grace_ms + 1)
+        self._probes[broker_id] = start_task(self._probe(broker_id, broker_epoch), name="session-probe")
+        self._keep(self._probes[broker_id])
 
     async def _probe(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
         """Ends the grace of a broker early if its process is gone, and extends it while its process runs."""
@@ -225,11 +241,11 @@ class SessionDriver:
             self._sessions.port_opened(broker_id, broker_epoch, self._clock.monotonic_ms())
 
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._session_timeout_ms / 1000):
+            async with asyncio.timeout(self._sessions.session_timeout_ms / 1000):
                 for pause_ms in PROBE_PAUSES_MS:
                     await asyncio.sleep(pause_ms / 1000)
                     broker = self._machine.image.brokers.get(broker_id)
-                    if broker is None or not broker.active or broker.endpoint_for_brokers is None:
+                    if broker is None or broker.fenced or broker.endpoint_for_brokers is None:
                         return
                     is_closed = await self._is_port_closed(broker.endpoint_for_brokers, note_open)
                     self._sessions.port_connection_ended(broker_id, broker_epoch)
@@ -340,7 +356,7 @@ class SessionDriver:
             is_fenced=response.is_fenced,
             is_caught_up=response.is_caught_up,
             should_shut_down=response.should_shut_down,
-            session_timeout_ms=self._session_timeout_ms,
+            session_timeout_ms=self._sessions.session_timeout_ms,
             full_brokers=sorted(self.full_brokers),
             controllers=self._controllers(),
         )
@@ -358,4 +374,5 @@ def _command(proposal: Proposal) -> Command:
     else:
         command.controlled_shutdown.broker_id = broker_id
         command.controlled_shutdown.broker_epoch = broker_epoch
+        command.controlled_shutdown.partitions_max = SHUTDOWN_STEP_PARTITIONS
     return command

@@ -10,22 +10,26 @@ if it has no effect.
     propose to fence it     it is unfenced and not alive, or asks to be fenced
     propose to unfence it   it is fenced and alive, does not want to be fenced or to leave, and has replayed its own
                             registration (rule 20)
-    propose its shutdown    it is unfenced and alive, and wants to leave
-    tell it to shut down    other brokers lead its partitions, except those that no other broker can lead, and every
+    propose its shutdown    it is unfenced and alive, and wants to leave; again for the next partitions whenever the
+                            brokers have applied the last step, or have had `SHUTDOWN_STEP_MS_MAX` for it
+    tell it to shut down    it has left its leaderships and ISRs, except those that no other broker can lead, and every
                             active broker has seen that (rule 26)
 
 A controller that becomes active knows nothing about earlier sessions, so every unfenced broker gets a full timeout
 before it is fenced. A new process may register under a broker's id before that timeout ends (`NO_CONTACT_GRACE_MS`).
+A broker that it has never heard, and whose port is closed, gets only `crash_grace_ms`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from ..cluster.image import BrokerRegistration, MetadataImage
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import BrokerEpoch, BrokerId, MetadataOffset
+from .size_allowance import no_allowance
 
 SESSION_TIMEOUT_MS: Final = 2_000
 CRASH_GRACE_MS: Final = 250
@@ -39,6 +43,13 @@ in broker/membership/lifecycle.py) and stop the node, at every start.
 PROPOSAL_RETRY_MS: Final = 1_000
 """A proposal without a result is repeated after this time."""
 FAILED_PROPOSAL_RETRY_MS: Final = 100
+SHUTDOWN_STEP_PARTITIONS: Final = 250
+"""A stopping broker leaves this many partitions with one command. Their writes wait until the brokers have applied it.
+"""
+SHUTDOWN_STEP_MS_MAX: Final = 500
+"""The next step waits no longer than this for a slow broker, because the time for the whole shutdown is limited."""
+LAG_FORGIVEN_MS_MAX: Final = 5_000
+"""How much the controller's own lag can extend a session. Even an overloaded controller must fence a dead broker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,20 +99,47 @@ class _Session:
     broken_since_ms: int | None = None
     is_port_closed: bool = False  # a connection to its port was refused after the stream broke
     is_port_open: bool = False  # a connection to its port was accepted after the stream broke, and has not ended
+    is_port_closed_unheard: bool = False  # its port refused a connection, and this controller has never heard it
+    lag_forgiven_ms: int = 0  # how much this controller's lag has extended the session since the last heartbeat
     stalled_ms: int = 0  # how much stall reports have extended the session since the last heartbeat
     metadata_end_offset: MetadataOffset | None = None  # how much it has replayed; None before its first heartbeat
     want_shutdown: bool = False
     want_fence: bool = True  # a new registration stays fenced until a heartbeat asks otherwise
     propose_again_ms: int | None = None  # None: no proposal is pending
-    leaders_checked: MetadataImage | None = None  # the last image that was searched for leaderships to hand over
-    shutdown_offset: MetadataOffset | None = None  # the metadata offset at which it had handed over all of them
+    shutdown: _Shutdown | None = None  # None unless it is in controlled shutdown
+
+
+@dataclass(slots=True)
+class _Shutdown:
+    """The progress of a broker that is in controlled shutdown."""
+
+    step_offset: MetadataOffset  # where the metadata ended after the last step
+    step_ms: int  # when that step was applied
+    needs_step: bool = False  # another step would change a partition
+    done_offset: MetadataOffset | None = None  # where the metadata ended when it had nothing left to hand over
+
+    def update(self, image: MetadataImage, broker_id: BrokerId) -> None:
+        """Finds out what is left to do in this metadata."""
+        if self.done_offset is not None:
+            return
+        self.needs_step = _has_isrs_to_leave(image, broker_id)
+        if not self.needs_step and not _has_leaderships_to_hand_over(image, broker_id):
+            self.done_offset = image.end_offset
 
 
 class BrokerSessions:
     """The sessions of all brokers with this controller. There are none unless it is the active controller."""
 
-    def __init__(self, *, session_timeout_ms: int = SESSION_TIMEOUT_MS, crash_grace_ms: int = CRASH_GRACE_MS) -> None:
-        self._session_timeout_ms = session_timeout_ms
+    def __init__(
+        self,
+        *,
+        session_timeout_ms: int = SESSION_TIMEOUT_MS,
+        crash_grace_ms: int = CRASH_GRACE_MS,
+        allowance_ms: Callable[[], int] = no_allowance,
+    ) -> None:
+        """Starts without any session. `allowance_ms` returns what the size of the cluster adds to the timeout."""
+        self._configured_timeout_ms = session_timeout_ms
+        self._allowance_ms = allowance_ms
         self._crash_grace_ms = crash_grace_ms
         self._image: MetadataImage | None = None  # None: not active
         self._sessions: dict[BrokerId, _Session] = {}
@@ -113,9 +151,14 @@ class BrokerSessions:
         return self._image is not None
 
     @property
+    def session_timeout_ms(self) -> int:
+        """How long a broker may be silent, at the current size of the cluster."""
+        return self._configured_timeout_ms + self._allowance_ms()
+
+    @property
     def tick_interval_ms(self) -> int:
         """The longest time between two calls of `tick`, which must also follow each event."""
-        return max(1, min(100, self._crash_grace_ms // 4 or 1, self._session_timeout_ms // 16))
+        return max(1, min(100, self._crash_grace_ms // 4 or 1, self._configured_timeout_ms // 16))
 
     def became_active(self, image: MetadataImage, now_ms: int) -> None:
         """Begins the sessions when this controller becomes active. `image` includes its BecomeController command."""
@@ -126,6 +169,7 @@ class BrokerSessions:
             for broker in image.brokers.values()
             if not broker.fenced
         }
+        self._follow_shutdowns(image, now_ms)
 
     def resigned(self) -> None:
         """Forgets all sessions, because another controller is or will be active."""
@@ -138,8 +182,11 @@ class BrokerSessions:
         if old is None:
             return
         self._image = image
-        if image.brokers is old.brokers:
-            return
+        if image.brokers is not old.brokers:
+            self._follow_registrations(old, image, now_ms)
+        self._follow_shutdowns(image, now_ms)
+
+    def _follow_registrations(self, old: MetadataImage, image: MetadataImage, now_ms: int) -> None:
         for broker in image.brokers.values():
             before = old.brokers.get(broker.broker_id)
             session = self._sessions.get(broker.broker_id)
@@ -149,6 +196,17 @@ class BrokerSessions:
                 session.propose_again_ms = None
         for broker_id in [broker_id for broker_id in self._sessions if broker_id not in image.brokers]:
             del self._sessions[broker_id]
+
+    def _follow_shutdowns(self, image: MetadataImage, now_ms: int) -> None:
+        for broker_id, session in self._sessions.items():
+            broker = image.brokers[broker_id]
+            if broker.fenced or not broker.in_controlled_shutdown:
+                continue
+            if session.shutdown is None or (session.shutdown.needs_step and session.propose_again_ms is not None):
+                # This may be another command than the step. Then one step comes too early, which does no harm.
+                session.shutdown = _Shutdown(image.end_offset, now_ms)
+                session.propose_again_ms = None
+            session.shutdown.update(image, broker_id)
 
     def heartbeat(
         self,
@@ -170,6 +228,8 @@ class BrokerSessions:
         session.broken_since_ms = None
         session.is_port_closed = False
         session.is_port_open = False
+        session.is_port_closed_unheard = False
+        session.lag_forgiven_ms = 0
         session.stalled_ms = 0
         session.metadata_end_offset = metadata_end_offset
         session.want_shutdown = want_shutdown
@@ -186,7 +246,7 @@ class BrokerSessions:
         return HeartbeatResult(
             is_fenced=broker.fenced,
             is_caught_up=_caught_up(broker, session),
-            should_shut_down=session.want_shutdown and self._may_shut_down(self._image, broker, session),
+            should_shut_down=session.want_shutdown and self._may_shut_down(broker, session.shutdown),
         )
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
@@ -207,7 +267,8 @@ class BrokerSessions:
         before_ms = session.stalled_ms
         session.stalled_ms += now_ms - session.last_contact_ms
         session.last_contact_ms = now_ms
-        return before_ms < self._session_timeout_ms // 2 <= session.stalled_ms
+        session.is_port_closed_unheard = False
+        return before_ms < self.session_timeout_ms // 2 <= session.stalled_ms
 
     def stream_broken(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> None:
         """Notes that the stream of this broker's latest heartbeat broke: its process has probably died."""
@@ -231,10 +292,18 @@ class BrokerSessions:
             session.is_port_open = False
 
     def port_closed(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """Notes that nobody listens at this broker's address. Ignored unless its stream is broken."""
+        """Notes that nobody listens at this broker's address. Ignored while it has a stream.
+
+        A broker that has never had a stream to this controller keeps the grace, because a firewall may have refused
+        the connection, and the broker may still be looking for the active controller.
+        """
         session = self._sessions.get(broker_id)
-        if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is not None:
+        if session is None or session.broker_epoch != broker_epoch:
+            return
+        if session.broken_since_ms is not None:
             session.is_port_closed = True
+        elif session.metadata_end_offset is None:
+            session.is_port_closed_unheard = True
 
     def proposal_failed(self, broker_id: BrokerId, now_ms: int) -> None:
         """Notes that a proposal for this broker was rejected, or its outcome is unknown. It may be repeated soon."""
@@ -283,7 +352,7 @@ class BrokerSessions:
                 reason = "it asks for it"
             if reason is not None:
                 return ProposeFence(broker.broker_id, broker.broker_epoch, reason)
-            if session.want_shutdown and not broker.in_controlled_shutdown:
+            if session.want_shutdown and self._is_step_due(broker, session.shutdown, now_ms):
                 return ProposeControlledShutdown(broker.broker_id, broker.broker_epoch)
             return None
         wants_in = not session.want_fence and not session.want_shutdown and not broker.in_controlled_shutdown
@@ -299,34 +368,47 @@ class BrokerSessions:
         is_past_grace = session.broken_since_ms is not None and now_ms - session.broken_since_ms >= grace_ms
         if is_past_grace and not session.is_port_open:
             return "its stream broke"
-        if now_ms - session.last_contact_ms >= self._session_timeout_ms:
+        if session.is_port_closed_unheard and now_ms - session.last_contact_ms >= self._crash_grace_ms:
+            return "it has not contacted this controller, and its port is closed"
+        if now_ms - session.last_contact_ms >= self.session_timeout_ms:
             return f"no heartbeat for {now_ms - session.last_contact_ms} ms"
         return None
 
     def _forgive_stall(self, now_ms: int) -> None:
-        """Extends the sessions by the time that this controller was stalled, because heartbeats may be unread."""
+        """Extends the sessions by the time that this controller was stalled, because heartbeats may be unread.
+
+        One long stall is forgiven in full, however long it was. The many short ones of a busy controller have a limit.
+        """
         stalled_ms = 0 if self._last_tick_ms is None else now_ms - self._last_tick_ms
         self._last_tick_ms = now_ms
-        if stalled_ms < self._session_timeout_ms // 2:
+        if stalled_ms <= self._configured_timeout_ms // 8:  # ticks come a little more often than this
             return
         for session in self._sessions.values():
-            session.last_contact_ms = min(now_ms, session.last_contact_ms + stalled_ms)
+            forgiven_ms = stalled_ms
+            if stalled_ms < self.session_timeout_ms // 2:
+                forgiven_ms = min(stalled_ms, LAG_FORGIVEN_MS_MAX - session.lag_forgiven_ms)
+                session.lag_forgiven_ms += forgiven_ms
+            session.last_contact_ms = min(now_ms, session.last_contact_ms + forgiven_ms)
 
-    def _may_shut_down(self, image: MetadataImage, broker: BrokerRegistration, session: _Session) -> bool:
+    def _is_step_due(self, broker: BrokerRegistration, shutdown: _Shutdown | None, now_ms: int) -> bool:
+        if shutdown is None:
+            return True
+        if not shutdown.needs_step:
+            return False
+        return now_ms - shutdown.step_ms >= SHUTDOWN_STEP_MS_MAX or self._have_all_seen(broker, shutdown.step_offset)
+
+    def _may_shut_down(self, broker: BrokerRegistration, shutdown: _Shutdown | None) -> bool:
         if broker.fenced:
             return True
-        if not broker.in_controlled_shutdown:
+        if shutdown is None or shutdown.done_offset is None:
             return False
-        if session.shutdown_offset is None and session.leaders_checked is not image:
-            session.leaders_checked = image
-            if not _has_leaderships_to_hand_over(image, broker.broker_id):
-                session.shutdown_offset = image.end_offset
-        if session.shutdown_offset is None:
-            return False
+        return self._have_all_seen(broker, shutdown.done_offset)
+
+    def _have_all_seen(self, stopping: BrokerRegistration, end_offset: MetadataOffset) -> bool:
+        """Returns True if the stopping broker and all active ones have applied the metadata up to this offset."""
+        brokers = () if self._image is None else self._image.brokers.values()
         return all(
-            self._has_seen(other.broker_id, session.shutdown_offset)
-            for other in image.brokers.values()
-            if other.active or other is broker
+            self._has_seen(broker.broker_id, end_offset) for broker in brokers if broker.active or broker is stopping
         )
 
     def _has_seen(self, broker_id: BrokerId, end_offset: MetadataOffset) -> bool:
@@ -341,6 +423,15 @@ class BrokerSessions:
 def _caught_up(broker: BrokerRegistration, session: _Session) -> bool:
     """Returns True if the broker has replayed its own registration record, whose offset is its epoch (rule 20)."""
     return session.metadata_end_offset is not None and session.metadata_end_offset > broker.broker_epoch
+
+
+def _has_isrs_to_leave(image: MetadataImage, broker_id: BrokerId) -> bool:
+    """Returns True if the broker is in an ISR that has a leader without it."""
+    return any(
+        partition.leader != broker_id or any(map(image.is_active, partition.isr))
+        for _, partition in image.partitions()
+        if broker_id in partition.isr
+    )
 
 
 def _has_leaderships_to_hand_over(image: MetadataImage, broker_id: BrokerId) -> bool:

@@ -762,17 +762,21 @@ class ControlledShutdownCommand(_message.Message):
 
     BROKER_ID_FIELD_NUMBER: _builtins.int
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    PARTITIONS_MAX_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
+    partitions_max: _builtins.int
+    """the most partitions to change; 0: no limit"""
     def __init__(
         self,
         *,
         broker_id: _builtins.int = ...,
         broker_epoch: _builtins.int = ...,
+        partitions_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "partitions_max", b"partitions_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -784,7 +788,7 @@ class ControlledShutdownResult(_message.Message):
 
     REMAINING_LEADERSHIPS_FIELD_NUMBER: _builtins.int
     remaining_leaderships: _builtins.int
-    """partitions it leads alone; waiting will not help these"""
+    """partitions it still leads"""
     def __init__(
         self,
         *,

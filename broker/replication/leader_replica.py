@@ -535,8 +535,8 @@ class LeaderReplica:
 
     # --- effects ---------------------------------------------------------------------------------------------
 
-    def carry_out(self, effects: Effects) -> None:
-        """Carries out the core's decisions, in their order."""
+    def carry_out(self, effects: Effects, log_level: int = logging.INFO) -> None:
+        """Carries out the core's decisions, in their order. A change of the ISR is logged at `log_level`."""
         for effect in effects:
             if isinstance(effect, HighWatermarkAdvanced):
                 self._high_watermark_advanced(effect.high_watermark)
@@ -547,7 +547,7 @@ class LeaderReplica:
                 for stream in tuple(self.armed):
                     stream.isr_proposed(self.key)
             else:
-                self._isr_changed(effect)
+                self._isr_changed(effect, log_level)
         if self._confirmations.waiting:  # the set of possible successors may have changed
             self._confirmations.settle(self.state.possible_successors)
 
@@ -565,8 +565,9 @@ class LeaderReplica:
             for stream in tuple(self.armed):
                 stream.high_watermark_ready(self.key)
 
-    def _isr_changed(self, changed: IsrChanged) -> None:
-        logger.info(
+    def _isr_changed(self, changed: IsrChanged, log_level: int) -> None:
+        logger.log(
+            log_level,
             "isr_changed partition=%s epoch=%s isr=%s under_min_isr=%s",
             self,
             self.leader_epoch,

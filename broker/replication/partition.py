@@ -151,7 +151,7 @@ class Partition:
             return
         self._apply_assignment(image)
         if self.leader is not None and self.leader_epoch == image.leader_epoch:
-            self._update_leadership(self.leader, image, now_ms)
+            self._update_leadership(self.leader, image, now_ms, log_level)
         else:
             self._begin_leadership(image, now_ms, log_level)
 
@@ -243,7 +243,7 @@ class Partition:
         self.host.unsettled(self.leader)
         self._suspend_if_log_failed()
 
-    def _update_leadership(self, leader: LeaderReplica, image: PartitionImage, now_ms: int) -> None:
+    def _update_leadership(self, leader: LeaderReplica, image: PartitionImage, now_ms: int, log_level: int) -> None:
         """Applies a change of the replicas or the ISR within the same leader epoch."""
         effects = leader.state.metadata_changed(
             replicas=image.replicas,
@@ -253,7 +253,7 @@ class Partition:
             now_ms=now_ms,
             workers=self._workers_among(image),
         )
-        leader.carry_out(effects)
+        leader.carry_out(effects, log_level)
         self.host.unsettled(leader)
         self.compaction.look_again()
 

@@ -57,8 +57,8 @@ logger = logging.getLogger(__name__)
 
 _WORK_MS_MAX: Final = 10
 """Other tasks run at least this often while metadata is applied."""
-_ROLES_LOGGED_MAX: Final = 500
-"""If more replicas change at once, their new roles are logged at level DEBUG, because logging would double the time."""
+_ROLES_LOGGED_MAX: Final = 100
+"""If more replicas change at once, their roles and ISRs are logged at DEBUG, because logging would double the time."""
 _FLUSH_AGAIN_SECONDS: Final = 1.0
 """How long to wait before a failed flush is retried."""
 _OFFER_LEADERSHIPS_MS: Final = 10_000
@@ -373,13 +373,7 @@ class Partitions:
         while True:
             await asyncio.sleep(self._tick_ms / 1000)
             now_ms = self.clock.monotonic_ms()
-            for leader in tuple(self._unsettled):
-                partition = self.by_key.get(leader.key)
-                if partition is None or partition.leader is not leader or leader.state.settled:
-                    del self._unsettled[leader]
-                    leader.ticks_ended()
-                elif partition.failure is None:  # a suspended leader would think that its followers lag
-                    leader.ticked(now_ms)
+            await self._one_by_one(partial(self._tick_leader, now_ms), tuple(self._unsettled))
             self._log_dirs.measure()
             self._report_log_dirs()
             self._log_dirs.hurry_retention(bool(self._full_brokers() - {self.broker_id}))
@@ -393,6 +387,14 @@ class Partitions:
             self.conflicts.tick(now_ms)
             if self._replicas_to_retry and not all(gauge.has_nothing_left for gauge in gauges):
                 await self._retry_replicas(now_ms)
+
+    def _tick_leader(self, now_ms: int, leader: LeaderReplica) -> None:
+        partition = self.by_key.get(leader.key)
+        if partition is None or partition.leader is not leader or leader.state.settled:
+            del self._unsettled[leader]
+            leader.ticks_ended()
+        elif partition.failure is None:  # a suspended leader would think that its followers lag
+            leader.ticked(now_ms)
 
     def _wake_those_without_space(self, gauges: list[DiskGauge], now_ms: int) -> None:
         for gauge in gauges:
@@ -435,10 +437,7 @@ class Partitions:
             due = [key for key, retry_ms in self._replicas_to_retry.items() if retry_ms <= now_ms]
             await self._one_by_one(self._try_role, due)
             if due:
-                # The leader has no fetcher yet if no other partition is fetched from it.
-                await self._renew_fetchers()
-                # Followers may have asked for these partitions before this broker led them.
-                self.streams.metadata_changed()
+                await self._connect_replicas()
 
     def _try_role(self, key: TopicIdPartition) -> None:
         del self._replicas_to_retry[key]
@@ -478,21 +477,37 @@ class Partitions:
             if delta.brokers_changed:
                 await self._one_by_one(self._brokers_changed, tuple(self.by_key.values()))
             self._applied_offset = new.end_offset
-            await self._renew_fetchers()
-            self.streams.metadata_changed()
+            await self._connect_replicas()
             self.lost_leaders.look_again()
             self.leaderless.flush()
 
+    async def _connect_replicas(self) -> None:
+        """Starts fetchers for new leaders, and answers the followers that asked before this broker led."""
+        await self._renew_fetchers()
+        self.streams.metadata_changed()
+
     async def _take_roles(self, local: BrokerDelta) -> None:
+        """Applies the changed partitions, beginning with those whose writes wait for that."""
         is_many = len(local.to_lead) + len(local.to_follow) > _ROLES_LOGGED_MAX
         apply = partial(self._apply, log_level=logging.DEBUG if is_many else logging.INFO)
+        with_new_leader: list[LocalPartition] = []
+        with_same_leader: list[LocalPartition] = []
+        for followed in local.to_follow:
+            (with_same_leader if self._keeps_leader(followed.partition) else with_new_leader).append(followed)
         await self._one_by_one(apply, local.to_lead)
-        await self._one_by_one(apply, local.to_follow)
+        await self._one_by_one(apply, with_new_leader)
+        if is_many:
+            await self._connect_replicas()
+        await self._one_by_one(apply, with_same_leader)
         if is_many:
             logger.info(
                 "many_partitions_changed metadata_offset=%d leads=%d follows=%d",
                 *(self._image.end_offset, len(local.to_lead), len(local.to_follow)),
             )
+
+    def _keeps_leader(self, image: PartitionImage) -> bool:
+        partition = self.by_key.get((image.topic_id.bytes, image.partition))
+        return partition is not None and partition.leader_epoch == image.leader_epoch
 
     def _count_isr_changes(self, old: MetadataImage, led: Iterable[LocalPartition]) -> None:
         for topic, partition in led:

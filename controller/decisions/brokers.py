@@ -12,7 +12,8 @@ A registered broker is in one of these states:
     fenced                 -                       UnregisterBroker
 
 Records that remove a broker from ISRs come before the record that changes its state; records that add it come after. So
-a reader that has seen only some of them never sees a broker in an ISR where it may not be (rule 7).
+a reader that has seen only some of them never sees a broker in an ISR where it may not be (rule 7). A broker in
+controlled shutdown still replicates, and leaves its ISRs over several commands.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
+from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
 from ...cluster.records import broker_change_record, unregister_broker_record
 from ...cluster.topic_config import TopicConfig
 from ...proto import command_pb2
@@ -344,9 +345,10 @@ def decide_controlled_shutdown(
 ) -> ControllerResult:
     """Moves leaderships away from a broker, and removes it from ISRs, wherever another replica can lead (rule 26).
 
-    The command may be repeated, and then moves the leaderships that could not be moved before. If no other replica can
-    take over, the broker leads until one catches up (`alter_partition.py`) or until it has stopped, so that the
-    partition has a leader for as long as possible.
+    One command changes at most `partitions_max` partitions, and is repeated for the rest. Leaderships come first,
+    because their loss would hurt most if the broker ran out of time. If no other replica can take over, the broker
+    leads until one catches up (`alter_partition.py`) or until it has stopped, so that the partition has a leader for
+    as long as possible.
     """
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
@@ -358,14 +360,16 @@ def decide_controlled_shutdown(
     if not broker.fenced:
         live = LiveBrokers.of(image).without(frozenset((broker_id,)))
         rules = TopicRules(image)
-        for topic, partition in image.partitions():
-            if broker_id not in partition.isr:
-                continue
-            isr = tuple(member for member in partition.isr if member != broker_id)
-            changed = PartitionChange(partition, live, rules.of(topic.name), isr=isr).build()
+        partitions_max = command.partitions_max or image.partition_count
+        for topic, partition in _in_order_of_departure(image, broker_id, partitions_max):
+            changed = None
+            is_irreplaceable = partition.leader == broker_id and live.active.isdisjoint(partition.last_holders)
+            if len(records) < partitions_max and not is_irreplaceable:
+                isr = tuple(member for member in partition.isr if member != broker_id)
+                changed = PartitionChange(partition, live, rules.of(topic.name), isr=isr).build()
             if changed is not None and changed.leader is not None:
                 records.append(changed.to_record())
-            else:
+            elif partition.leader == broker_id:
                 remaining += 1
         if not broker.in_controlled_shutdown:
             records.append(
@@ -373,6 +377,16 @@ def decide_controlled_shutdown(
             )
     result = command_pb2.ControlledShutdownResult(remaining_leaderships=remaining)
     return ControllerResult(tuple(records), CommandResponse(controlled_shutdown=result))
+
+
+def _in_order_of_departure(
+    image: MetadataImage, broker_id: BrokerId, partitions_max: int
+) -> list[tuple[TopicImage, PartitionImage]]:
+    """Returns the partitions that have this broker in their ISR. If not all fit, those that it leads come first."""
+    held = [(topic, partition) for topic, partition in image.partitions() if broker_id in partition.isr]
+    if len(held) > partitions_max:
+        held.sort(key=lambda entry: entry[1].leader != broker_id)
+    return held
 
 
 def decide_set_broker_maintenance(

@@ -173,6 +173,8 @@ class PartitionChange:
         )
         if self.lost:
             target.isr = tuple(member for member in target.isr if member not in self.lost)
+        if self.live.shut_down:
+            target.isr = self._without_stopping_brokers(target.isr)
         # Until a target is known to be intact, the old replicas may have the only undamaged copy (rule 39).
         target.complete_reassignment(may_remove=self.has_intact_target)
         self._set_elr(target)
@@ -219,6 +221,15 @@ class PartitionChange:
             evidence=target.evidence,
             lossy_leader_epoch=leader_epoch if is_lossy else old.lossy_leader_epoch,
         )
+
+    def _without_stopping_brokers(self, isr: tuple[BrokerId, ...]) -> tuple[BrokerId, ...]:
+        """Removes the brokers in controlled shutdown from an ISR, except a leader that no other member can replace.
+
+        Their shutdown has not reached this partition yet. Doing its work with any other change means that no election
+        has to consider such members (rule 7).
+        """
+        staying = tuple(member for member in isr if member not in self.live.shut_down)
+        return staying or tuple(member for member in isr if member == self.partition.leader)
 
     def _set_evidence(self, target: _Target) -> None:
         """Records what the next comparison of logs needs to know. After an unclean election, none of it is kept."""

@@ -285,7 +285,7 @@ def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> Metada
 
 
 def _check_isr(image: MetadataImage, partition: PartitionImage) -> None:
-    """Checks rule 7: members of the ISR are active, except a leader in shutdown that no replica can replace."""
+    """Checks rule 7: after a change, the ISR has only active brokers, or a leader in shutdown that is alone."""
     for member in partition.isr:
         if not image.is_active(member) and not _leaves_alone(image, partition, member):
             raise InvariantError(f"broker {member} is in the ISR and not active: {partition}")

@@ -400,6 +400,10 @@ class RaftCore:
         own = observer.voter
         return replace(own, host=wanted.host or own.host, port=wanted.port or own.port)
 
+    def extend_timeouts(self, allowance_ms: int) -> None:
+        """Lets the other controllers be silent for this much longer than the configuration says, from now on."""
+        self._library.extend_timeouts(allowance_ms / 1000)
+
     def step(self) -> list[tuple[NodeId, RaftMessage]]:
         """Ticks, syncs, and returns the messages to send."""
         return self.tick() + self.sync()

@@ -31,6 +31,8 @@ CAMPAIGN_DOUBLINGS_MAX: Final = 5
 class HardenedRaft(RaftMessages):
     """Overrides of `SyncObj`."""
 
+    conf: Any  # the library's settings, which it reads at each tick
+
     def __init__(
         self,
         *,
@@ -66,6 +68,8 @@ class HardenedRaft(RaftMessages):
         self._voters_heard: set[tuple[int, NodeId]] = set()
         self._leader_heard_at = float("-inf")
         self._excused: set[Any] = set()
+        self._lag_forgiven_s = {}
+        self._allowance_s = 0.0
         self._may_campaign = False
         self._campaigns = 0
         self._campaigned_at = now()
@@ -129,6 +133,16 @@ class HardenedRaft(RaftMessages):
             self._campaign_within(turn_ms * (0.1 + sum(voter < self._self_id for voter in self.voters.voters)))
         else:
             self._shorten_election_deadline(self._config.lost_leader_timeout_ms_max)
+
+    def extend_timeouts(self, allowance_s: float) -> None:
+        """Adds this time to the election timeout, and to the time after which a leader without responses steps down."""
+        growth_s = allowance_s - self._allowance_s
+        if not growth_s:
+            return
+        self._allowance_s = allowance_s
+        self.conf.leaderFallbackTimeout = self._config.leader_fallback_timeout_ms / 1000 + allowance_s
+        if growth_s > 0 and self._has_leader():  # the leader is busy with the command that has made the state larger
+            self._election_deadline += growth_s
 
     def send_what_is_new(self) -> None:
         """Sends new entries at once if this node leads, and a new commit index a moment later.
@@ -241,6 +255,8 @@ class HardenedRaft(RaftMessages):
 
     def _tick(self, wait_s: float = 0.0) -> None:
         now = self._now()
+        if self.raft_state == LEADER:
+            self._forgive_lag(now)
         is_due = self.raft_state != LEADER and self._election_deadline < now
         self._may_campaign = is_due and self._prepare_campaign(now)
         term = self.current_term
@@ -297,7 +313,7 @@ class HardenedRaft(RaftMessages):
 
     def _draw_election_timeout(self) -> float:
         low, high = self._config.election_timeout_ms_min, self._config.election_timeout_ms_max
-        return (low + (high - low) * self._random.random()) / 1000
+        return (low + (high - low) * self._random.random()) / 1000 + self._allowance_s
 
     def _campaign_timeout(self) -> float:
         low, high = self._config.campaign_timeout_ms_min, self._config.campaign_timeout_ms_max
@@ -311,6 +327,7 @@ class HardenedRaft(RaftMessages):
             self.observers.clear()
             self.follower_times.clear()
             self._excused.clear()
+            self._lag_forgiven_s.clear()
             self._sent_index = 0
         elif led:
             self._learners.clear()
@@ -360,6 +377,22 @@ class HardenedRaft(RaftMessages):
         self._election_deadline += seconds
         for node in self._response_times:
             self._response_times[node] += seconds
+
+    def _forgive_lag(self, now: float) -> None:
+        """Does not hold it against the followers that this leader's heartbeat is late because its event loop was busy.
+
+        There is a limit, because a leader that was suspended and has been replaced must step down before the brokers
+        that it confirms can be fenced. A follower needs no such rule: the others refuse its pre-vote.
+        """
+        lag_s = now - self._next_append_at
+        if lag_s < self._config.heartbeat_interval_ms / 4000:
+            return
+        limit_s = self._config.leader_fallback_timeout_ms / 2000
+        for node, heard_at in self._response_times.items():
+            forgiven_s = self._lag_forgiven_s.get(node, 0.0)
+            more_s = max(0.0, min(lag_s, limit_s - forgiven_s, now - heard_at))
+            self._lag_forgiven_s[node] = forgiven_s + more_s
+            self._response_times[node] = heard_at + more_s
 
     def _maybe_compact(self) -> None:
         if not (self._must_compact or self._snapshots.has_new_snapshot):

@@ -63,6 +63,7 @@ class RaftMessages(RaftReconfiguration):
     _assembler: SnapshotAssembler
     _voters_heard: set[tuple[int, NodeId]]  # (term, voter) of the votes for this node
     _leader_heard_at: float
+    _lag_forgiven_s: dict[Any, float]  # at the leader: its own lag since each follower's last response
     _campaigns: int  # of this node, since it last knew a leader
     _sent_index: int  # the last entry that was sent to the others
     _answered: tuple[float, Any, bytes]  # the last response: time, receiver, content
@@ -199,6 +200,7 @@ class RaftMessages(RaftReconfiguration):
             return
         self._learners.forget(node.id)
         self._excused.discard(node)
+        self._lag_forgiven_s.pop(node, None)
         progress = {"next_node_idx": next_index, "reset": response.reset, "success": response.success}
         self._pass_on(node, {"type": "next_node_idx"} | progress)
 
@@ -252,7 +254,7 @@ class RaftMessages(RaftReconfiguration):
 
     def _has_leader(self) -> bool:
         silence = self._now() - self._leader_heard_at
-        return self.raft_state == LEADER or silence < self._config.election_timeout_ms_min / 1000
+        return self.raft_state == LEADER or silence < self._config.election_timeout_ms_min / 1000 + self._allowance_s
 
     def _respond(self, node: Any, *, next_index: int, success: bool, reset: bool) -> None:
         message = encode_response(

@@ -96,6 +96,7 @@ class RaftNode:
         file_system: DurableFiles | None = None,
         decision_version: int = 0,
         on_file_repaired: Callable[[str], None] = lambda _: None,
+        allowance_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         """Creates the node.
 
@@ -105,6 +106,8 @@ class RaftNode:
         `on_role_change(LEADER, term)` is called once everything committed before that term is applied.
 
         `decision_version` is sent to the others with every message, see `decision_version_of_all`.
+
+        `allowance_ms` returns how much longer than `config` says the others may be silent, because the state is large.
 
         `on_failure` is called when the node has stopped because the disk failed or an invariant broke. The process
         should end too, because its state cannot be trusted. If the disk is only full, the node leaves the quorum and
@@ -120,6 +123,7 @@ class RaftNode:
         self._on_role_change = on_role_change
         self._on_failure = on_failure
         self._on_file_repaired = on_file_repaired
+        self._allowance_ms = allowance_ms
         self._random = random or Random()
         self._file_system = file_system
         self._decision_versions = {node_id: decision_version}
@@ -425,6 +429,7 @@ class RaftNode:
         if self._core is None or self._loop is None:
             return
         try:
+            self._core.extend_timeouts(self._allowance_ms())
             self._send(self._core.tick())
             if self._core.is_synced:
                 self._send_responses()

@@ -32,16 +32,16 @@ def check_step(before: ControllerState, applied: Applied) -> None:
         previous = old.partition(topic.topic_id, partition.partition)
         if previous is not None and previous is not partition:
             partition.check_follows(previous)
-        _check_liveness(new, partition)
+        _check_liveness(new, partition, has_changed=previous is not partition)
     assert new.partition_count == sum(len(topic.partitions) for topic in new.topics.values())
     assert {topic.topic_id: name for name, topic in new.topics.items()} == dict(new.topic_names)
 
 
-def _check_liveness(image: MetadataImage, partition: PartitionImage) -> None:
+def _check_liveness(image: MetadataImage, partition: PartitionImage, *, has_changed: bool) -> None:
     inactive = [member for member in partition.isr if not image.is_active(member)]
-    if inactive:  # rule 7, except for a leader that is shutting down without a possible successor
+    assert not any(image.brokers[member].fenced for member in inactive)
+    if inactive and has_changed:  # rule 7, except for a leader that is shutting down without a possible successor
         assert partition.isr == (partition.leader,)
-        assert not image.brokers[inactive[0]].fenced
     if partition.leader is None:
         assert partition.isr == ()
         live = LiveBrokers.of(image)
@@ -173,8 +173,10 @@ class MetadataCluster:
         brokers = [pb.FencedBroker(broker_id=broker, broker_epoch=self.epoch(broker)) for broker in broker_ids]
         return self.run(fence_brokers=pb.FenceBrokersCommand(brokers=brokers))
 
-    def shut_down(self, broker_id: int) -> CommandResponse:
-        command = pb.ControlledShutdownCommand(broker_id=broker_id, broker_epoch=self.epoch(broker_id))
+    def shut_down(self, broker_id: int, partitions_max: int = 0) -> CommandResponse:
+        command = pb.ControlledShutdownCommand(
+            broker_id=broker_id, broker_epoch=self.epoch(broker_id), partitions_max=partitions_max
+        )
         return self.run(controlled_shutdown=command).response
 
     def unregister(self, broker_id: int) -> CommandResponse:

@@ -113,7 +113,7 @@ class MetadataOracle:
                 elif before.fenced and not broker.fenced:
                     self._check_unfenced(broker_id, int(broker.broker_epoch))
             for _, partition in new.partitions():
-                self._check_isr(partition, new)
+                self._check_isr(partition, new, has_changed=False)
         parsed = Command.FromString(command)
         if parsed.WhichOneof("command") in ("fence_brokers", "controlled_shutdown", "alter_partition"):
             self._check_eligible(old, new)
@@ -140,7 +140,7 @@ class MetadataOracle:
             for partition in topic.partitions:
                 last = known[partition.partition] if partition.partition < len(known) else None
                 if last is not partition:
-                    self._check_isr(partition, new)
+                    self._check_isr(partition, new, has_changed=True)
                     self._check_reassigned(last, partition, new)
                     gone = set() if last is None else set(last.replicas) - set(partition.replicas)
                     self.unassigned |= {(broker_id, partition.topic_id_partition) for broker_id in gone}
@@ -156,7 +156,8 @@ class MetadataOracle:
                 f"were in sync: {new}",
             )
 
-    def _check_isr(self, partition: PartitionImage, image: MetadataImage) -> None:
+    def _check_isr(self, partition: PartitionImage, image: MetadataImage, *, has_changed: bool) -> None:
+        """A broker that shuts down may stay in an ISR until that partition changes. DepartureOracle checks the end."""
         isr = set(partition.isr)
         problem = None
         if not isr <= set(partition.replicas):
@@ -167,7 +168,7 @@ class MetadataOracle:
             broker = image.brokers.get(member)
             if broker is None or broker.fenced:
                 problem = f"has broker {member} in the ISR, which is fenced or not registered"
-            elif broker.in_controlled_shutdown and partition.isr != (partition.leader,):
+            elif has_changed and broker.in_controlled_shutdown and partition.isr != (partition.leader,):
                 problem = f"has broker {member} in the ISR, which is shutting down"
         if problem is not None:
             self._report(7, f"{self._name(image, partition)} {problem}, as of offset {image.end_offset}: {partition}")

@@ -13,6 +13,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.memory_disk import MemoryDisk
 from klamm.client import NewTopic
+from klamm.controller.active_controller import ActiveController
 from klamm.controller.raft.quorum_folder import format_new
 from klamm.deploy.node.combined import CombinedNode, Disks
 from klamm.deploy.node.config import CombinedConfig
@@ -31,12 +32,13 @@ class Combined(Node):
         self.broker_disk = FakeFileSystem()
         self.controller_disk = MemoryDisk(Random(number))
         format_new(Path("/simulated/controller"), "simulated", file_system=self.controller_disk)
+        self.node: CombinedNode | None = None
         self.serving = False
         self.failure: Exception | None = None
 
     async def _run(self, stop: asyncio.Event) -> None:
         disks = Disks(self.broker_disk, self.controller_disk)
-        node = CombinedNode(CombinedConfig.parse(_config(self.number)), disks=disks)
+        node = self.node = CombinedNode(CombinedConfig.parse(_config(self.number)), disks=disks)
         await node.start_or_stop()
         self.serving = True
         stopping = asyncio.create_task(stop.wait())
@@ -47,6 +49,12 @@ class Combined(Node):
             stopping.cancel()
         await node.stop()
         self.failure = node.failure
+
+    @property
+    def controller(self) -> ActiveController:
+        """The part of its controller that takes commands."""
+        assert self.node is not None and self.node._controller is not None
+        return self.node._controller._controller
 
     @property
     def has_stopped_cleanly(self) -> bool:
@@ -154,3 +162,51 @@ def test_a_node_whose_controller_fails_hands_over_to_the_others(seed: int) -> No
         assert world.loop.time() - began_s < 10
 
     simulate(seed, main, brokers=0, controllers=0)
+
+
+@pytest.mark.parametrize("all_ports_refuse", [False, True])
+def test_a_new_controller_fences_only_the_broker_that_died_with_the_old_one(
+    monkeypatch: pytest.MonkeyPatch, all_ports_refuse: bool
+) -> None:
+    async def firewall(*_: object) -> bool:
+        return True
+
+    if all_ports_refuse:
+        monkeypatch.setattr("klamm.controller.server.refuses_connections", firewall)
+
+    async def main(world: ClusterWorld) -> None:
+        nodes = await _started(world)
+        await asyncio.sleep(2)
+        (lost,) = (node for node in nodes if node.controller.is_active)
+        survivor = next(node for node in nodes if node is not lost).controller
+        lost.kill()
+        for _ in range(100):  # half a session
+            await asyncio.sleep(0.01)
+            fenced = {broker.broker_id for broker in survivor.image.brokers.values() if broker.fenced}
+            assert fenced <= {lost.number}
+        assert fenced == {lost.number}
+
+    simulate(1, main, brokers=0, controllers=0)
+
+
+def test_an_election_fences_nobody_behind_a_firewall_that_rejects_the_controllers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def firewall(*_: object) -> bool:
+        return True
+
+    monkeypatch.setattr("klamm.controller.server.refuses_connections", firewall)
+
+    async def main(world: ClusterWorld) -> None:
+        world.network.delays_ms = (60.0, 80.0)  # the brokers need longer than the grace to find the new controller
+        nodes = await _started(world)
+        await asyncio.sleep(2)
+        (active,) = (node for node in nodes if node.controller.is_active)
+        before = active.controller.image
+        assert active.node is not None and active.node._controller is not None
+        assert active.node._controller._raft.hand_over() is not None
+        await asyncio.sleep(5)
+        assert active.controller.image.controller_epoch > before.controller_epoch
+        assert active.controller.image.topics == before.topics
+
+    simulate(1, main, brokers=0, controllers=0)

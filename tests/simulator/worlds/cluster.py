@@ -452,12 +452,13 @@ def _no_set_of_tasks() -> Iterator[None]:
 
 @contextmanager
 def _small_logs() -> Iterator[None]:
-    """Lowers the limits for large logs, so that logs of a few kilobytes count as large."""
+    """Lowers the limits for large logs, so that a few kilobytes, or a few logs, count as large."""
     snapshots = "klamm.broker.log.producers.producer_snapshots"
     with (
         patch(f"{snapshots}._DISTANCE_BYTES", 400),
         patch(f"{snapshots}._WEIGHT", 1),
         patch("klamm.broker.log.segments.segment._LARGE_BYTES", 1_000),
+        patch("klamm.controller.session_driver.SHUTDOWN_STEP_PARTITIONS", 2),
     ):
         yield
 

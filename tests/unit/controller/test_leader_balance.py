@@ -6,11 +6,13 @@ import asyncio
 from uuid import UUID
 
 import pytest
+from harness.metadata_cluster import cluster_of
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.cluster.image import MetadataImage
 from klamm.controller.leader_balance import balance_once, imbalanced, keep_balanced
 from klamm.controller.problems import damaged_replicas
 from klamm.proto.command_pb2 import ELECTION_PREFERRED, Command, CommandResponse
+from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import (
     BrokerRegistrationChangeRecord,
@@ -132,3 +134,35 @@ def test_a_damaged_replica_gets_no_leadership_back() -> None:
     report = ProblemReport(problems=[Problem(kind=ProblemKind.DAMAGED, topic="t", partition=0)])
     wanted = imbalanced(image(leader=2, isr=(1, 2), partitions=2), damaged=damaged_replicas({BrokerId(1): report}))
     assert wanted == [("t", 1)]
+
+
+@pytest.mark.parametrize(("is_refused", "steps", "left"), [(False, 3, 0), (True, 1, 5)])
+def test_one_check_returns_all_leaderships_in_steps_unless_a_step_fails(
+    monkeypatch: pytest.MonkeyPatch, is_refused: bool, steps: int, left: int
+) -> None:
+    monkeypatch.setattr("klamm.controller.leader_balance.ELECTIONS_MAX", 2)
+    cluster = cluster_of(1, 2)
+    cluster.create_topic("t", assignments=[[1, 2]] * 5)
+    cluster.fence(1)
+    cluster.unfence(1)
+    for number in range(5):
+        cluster.alter_isr("t", number, [1, 2])
+
+    class Deciding(Controller):
+        async def propose(self, command: Command) -> CommandResponse:
+            self.proposed.append(command)
+            if is_refused:
+                return CommandResponse(error_code=ErrorCode.REQUEST_TIMED_OUT)
+            response = cluster.run(elect_leaders=command.elect_leaders).response
+            self.image = cluster.image
+            return response
+
+    async def main(loop: VirtualLoop) -> None:
+        controller = Deciding(cluster.image, active=True)
+        balancing = loop.create_task(keep_balanced(controller, interval_s=300))
+        await asyncio.sleep(310)
+        balancing.cancel()
+        assert len(controller.proposed) == steps
+        assert len(imbalanced(cluster.image)) == left
+
+    run_virtual(main)

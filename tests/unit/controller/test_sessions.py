@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.controller.sessions import (
+    LAG_FORGIVEN_MS_MAX,
+    SHUTDOWN_STEP_MS_MAX,
     BrokerSessions,
     HeartbeatResult,
     Proposal,
@@ -376,3 +378,77 @@ def test_time_is_monotonic_and_an_old_reading_does_no_harm() -> None:
     controller.heartbeat(1)
     assert controller.sessions.tick(controller.now_ms - 5000) == []
     assert controller.alive(1)
+
+
+def stopping_after_its_first_step() -> Controller:
+    """Broker 1 has handed over its only leadership, and is still in two ISRs."""
+    cluster = cluster_of(1, 2)
+    cluster.create_topic("a", assignments=[[1, 2], [2, 1], [2, 1]])
+    controller = Controller(cluster)
+    controller.heartbeat(1, shutdown=True)
+    controller.heartbeat(2)
+    assert len(controller.tick()) == 1
+    cluster.shut_down(1, partitions_max=1)
+    controller.changed()
+    return controller
+
+
+@pytest.mark.rules("26")
+def test_each_step_of_a_shutdown_waits_for_the_brokers_and_the_end_for_the_last_isr() -> None:
+    controller = stopping_after_its_first_step()
+    for _ in range(2):
+        controller.heartbeat(2)
+        assert controller.tick() == []
+        assert not controller.heartbeat(1, shutdown=True).should_shut_down
+        assert controller.tick() == [ProposeControlledShutdown(BrokerId(1), controller.epoch(1))]
+        assert controller.tick() == []
+        controller.cluster.shut_down(1, partitions_max=1)
+        controller.changed()
+    controller.heartbeat(2)
+    assert controller.heartbeat(1, shutdown=True).should_shut_down
+    assert controller.wait(1_500) == []
+
+
+def test_a_slow_broker_does_not_stop_the_steps_of_a_shutdown() -> None:
+    controller = stopping_after_its_first_step()
+    assert controller.wait(SHUTDOWN_STEP_MS_MAX - 1) == []
+    assert controller.wait(1) == [ProposeControlledShutdown(BrokerId(1), controller.epoch(1))]
+
+
+def test_a_new_controller_continues_a_shutdown() -> None:
+    controller = Controller(stopping_after_its_first_step().cluster)
+    controller.heartbeat(2)
+    assert not controller.heartbeat(1, shutdown=True).should_shut_down
+    assert controller.tick() == [ProposeControlledShutdown(BrokerId(1), controller.epoch(1))]
+
+
+def test_a_busy_controller_counts_its_own_lag_up_to_a_limit() -> None:
+    controller = Controller(cluster_of(1))
+    controller.heartbeat(1)
+    began_ms = controller.now_ms
+    while not controller.tick():
+        controller.now_ms += 500
+    assert controller.now_ms - began_ms == 2_000 + LAG_FORGIVEN_MS_MAX
+
+
+def test_a_large_cluster_has_longer_sessions_but_notices_a_crash_as_soon() -> None:
+    controller = Controller(cluster_of(1, 2), sessions=BrokerSessions(allowance_ms=lambda: 3_000))
+    controller.heartbeat(1)
+    controller.heartbeat(2)
+    controller.break_stream(2)
+    assert controller.reason(controller.wait(250), 2) == "its stream broke"
+    controller.cluster.fence(2)
+    controller.changed()
+    assert controller.wait(4_749) == []
+    assert "no heartbeat" in controller.reason(controller.wait(1), 1)
+
+
+def test_a_closed_port_fences_only_a_broker_that_stays_unheard_for_the_grace() -> None:
+    controller = Controller(cluster_of(1, 2, 3, 4))
+    controller.heartbeat(4)
+    for broker in (1, 2, 3, 4):
+        controller.sessions.port_closed(BrokerId(broker), controller.epoch(broker))
+    assert controller.wait(249) == []
+    controller.heartbeat(2)
+    controller.report_stall(3)
+    assert "port is closed" in controller.reason(controller.wait(900), 1)

@@ -465,3 +465,55 @@ def test_who_accepts_the_loss_can_replace_a_broker_that_is_gone_with_the_last_co
     assert not cluster.unregister(1).error_code
     partition = cluster.partition("moved")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
+
+
+@pytest.mark.rules("26")
+def test_a_shutdown_in_steps_moves_the_leaderships_first() -> None:
+    cluster = cluster_of(1, 2, 3)
+    cluster.create_topic("a", assignments=[[2, 1], [2, 1], [1, 2], [1, 3], [1, 2]])
+    cluster.create_topic("alone", assignments=[[1]])
+
+    def isrs() -> list[list[int]]:
+        return [state_of(cluster, "a", number)[1] for number in range(5)]
+
+    assert cluster.shut_down(1, partitions_max=2).controlled_shutdown.remaining_leaderships == 2
+    assert isrs() == [[2, 1], [2, 1], [2], [3], [1, 2]]
+    assert cluster.shut_down(1, partitions_max=2).controlled_shutdown.remaining_leaderships == 1
+    assert isrs() == [[2], [2, 1], [2], [3], [2]]
+    cluster.shut_down(1, partitions_max=2)
+    assert isrs() == [[2], [2], [2], [3], [2]]
+    assert state_of(cluster, "alone") == (1, [1], [])
+
+
+@pytest.mark.rules("7")
+@pytest.mark.parametrize(
+    ("replicas", "expected"),
+    [
+        ([2, 1, 3], (3, [3], [2, 1])),
+        ([1, 2, 3], (3, [3], [1, 2])),
+        ([1, 2], (1, [1], [2])),
+        ([2, 1], (None, [], [2, 1])),
+    ],
+)
+def test_a_fence_between_the_steps_of_a_shutdown_elects_no_stopping_broker(
+    replicas: list[int], expected: tuple[object, list[int], list[int]]
+) -> None:
+    cluster = cluster_of(1, 2, 3)
+    cluster.create_topic("first", assignments=[[1, 3]])
+    cluster.create_topic("a", assignments=[replicas], min_insync_replicas="2")
+    cluster.shut_down(1, partitions_max=1)
+    assert state_of(cluster)[1] == replicas
+
+    assert not cluster.fence(2).response.error_code
+    assert state_of(cluster) == expected
+
+
+@pytest.mark.rules("7", "26")
+def test_two_brokers_stop_in_steps_and_one_leads_to_the_end() -> None:
+    cluster = cluster_of(1, 2)
+    cluster.create_topic("a", assignments=[[1, 2], [2, 1], [1, 2], [2, 1]])
+    for broker_id in (1, 2) * 4:
+        assert not cluster.shut_down(broker_id, partitions_max=1).error_code
+    for number in range(4):
+        leader, isr, _ = state_of(cluster, "a", number)
+        assert isr == [leader]

@@ -66,6 +66,15 @@ def node() -> Node:
     return machine.node
 
 
+def pass_time(node: Node, milliseconds: int) -> None:
+    """Lets time pass on a node whose event loop is not busy."""
+    end_ms = node.clock.now_ms + milliseconds
+    while node.clock.now_ms < end_ms:
+        node.core.step()
+        node.clock.now_ms = min(end_ms, node.clock.now_ms + 50)
+    node.core.step()
+
+
 def test_a_leader_goes_on_leading(node: Node) -> None:
     node.lead()
     node.core.propose(b"slow", lambda _: None)
@@ -74,8 +83,7 @@ def test_a_leader_goes_on_leading(node: Node) -> None:
     assert node.core.last_applied == node.core.last_index
     node.core.step()
     roles = [node.core.role]
-    node.clock.now_ms += CONFIG.leader_fallback_timeout_ms + 1
-    node.core.step()
+    pass_time(node, CONFIG.leader_fallback_timeout_ms + 1)
     roles.append(node.core.role)
     assert roles == [RaftRole.LEADER, RaftRole.FOLLOWER]
 
@@ -112,8 +120,7 @@ def test_a_leader_whose_disk_stalls_goes_on_leading(leader_on_a_slow_disk: Node)
         assert node.core.role is RaftRole.LEADER
         node.ack(1)
     assert node.core.last_applied == node.core.last_index
-    node.clock.now_ms += CONFIG.leader_fallback_timeout_ms + 1
-    node.core.tick()
+    pass_time(node, CONFIG.leader_fallback_timeout_ms + 1)
     assert node.core.role is RaftRole.FOLLOWER
 
 
@@ -144,3 +151,40 @@ def test_a_leader_goes_on_leading_while_it_takes_a_snapshot() -> None:
     assert SnapshotStore.FILE_NAME in node.disk.names(FOLDER)
     node.core.step()
     assert node.core.role is RaftRole.LEADER
+
+
+def test_a_leader_counts_the_lag_of_its_event_loop_up_to_a_limit(node: Node) -> None:
+    node.lead()
+    roles = []
+    for lag_ms in (CONFIG.leader_fallback_timeout_ms + 200, 600):
+        node.clock.now_ms += lag_ms
+        node.core.step()
+        roles.append(node.core.role)
+    assert roles == [RaftRole.LEADER, RaftRole.FOLLOWER]
+
+
+def test_a_leader_that_was_suspended_steps_down_at_once(node: Node) -> None:
+    node.lead()
+    node.clock.now_ms += CONFIG.election_timeout_ms_max
+    node.core.step()
+    assert node.core.role is RaftRole.FOLLOWER
+
+
+def test_the_leader_of_a_large_state_waits_longer_for_responses(node: Node) -> None:
+    node.lead()
+    node.core.extend_timeouts(SLOW_MS)
+    roles = []
+    for silence_ms in (SLOW_MS, CONFIG.election_timeout_ms_max):
+        node.clock.now_ms += silence_ms
+        node.core.step()
+        roles.append(node.core.role)
+    assert roles == [RaftRole.LEADER, RaftRole.FOLLOWER]
+
+
+def test_the_follower_of_a_large_state_waits_longer_for_its_leader(node: Node) -> None:
+    node.append([], (1, 0), 1)
+    node.core.extend_timeouts(SLOW_MS)
+    node.clock.now_ms += SLOW_MS
+    assert not any(message.HasField("request_vote") for _, message in node.core.step())
+    node.clock.now_ms += CONFIG.election_timeout_ms_max + 1
+    assert any(message.HasField("request_vote") for _, message in node.core.step())

@@ -1,0 +1,59 @@
+"""The default timeouts grow with the number of partitions, and those that an operator has set do not."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import pytest
+from klamm.controller.config import ControllerConfig
+from klamm.controller.size_allowance import HOLD_MS, SizeAllowance
+
+FILE = "node.id=1\nmetadata.log.dir=/tmp/x\ncontroller.quorum.voters=1@127.0.0.1:9293\n"
+
+
+@dataclass
+class Cluster:
+    """The clock and the size of a cluster."""
+
+    partitions: int
+    now_ms: int = 0
+
+    def monotonic_ms(self) -> int:
+        return self.now_ms
+
+    def wall_ms(self) -> int:
+        return self.now_ms
+
+
+@pytest.mark.parametrize(("partitions", "expected_ms"), [(0, 0), (1_000, 0), (3_000, 2_000), (100_000, 5_000)])
+def test_only_a_large_cluster_gets_more_time(partitions: int, expected_ms: int) -> None:
+    assert SizeAllowance(Cluster(partitions), lambda: partitions).current_ms() == expected_ms
+
+
+def test_the_time_stays_while_brokers_remove_deleted_partitions() -> None:
+    cluster = Cluster(10_000, now_ms=10 * HOLD_MS)
+    allowance = SizeAllowance(cluster, lambda: cluster.partitions)
+    assert allowance.current_ms() == 5_000
+
+    cluster.partitions = 0
+    cluster.now_ms += HOLD_MS - 1
+    assert allowance.current_ms() == 5_000
+    cluster.now_ms += 1
+    assert allowance.current_ms() == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "session_grows", "raft_grows"),
+    [
+        ("", True, True),
+        ("broker.session.timeout.ms=2000", False, True),
+        ("controller.quorum.election.timeout.min.ms=1300", True, False),
+        ("controller.quorum.election.timeout.max.ms=2000", True, False),
+        ("controller.quorum.leader.fallback.timeout.ms=1100", True, False),
+    ],
+)
+def test_a_timeout_that_is_set_stays_even_if_it_equals_the_default(
+    line: str, session_grows: bool, raft_grows: bool
+) -> None:
+    config = ControllerConfig.parse(FILE + line)
+    assert (config.has_default_session_timeout, config.has_default_raft_timeouts) == (session_grows, raft_grows)
