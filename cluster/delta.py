@@ -74,7 +74,12 @@ class MetadataDelta:
                     created.append(topic)
                     before = None
                 changed.extend(_partition_changes(before, topic))
-            deleted.extend(topic for topic in old.topics.values() if topic.topic_id not in new.topic_names)
+        if old.topic_names is not new.topic_names:
+            deleted.extend(
+                topic
+                for name, topic in old.topics.items()
+                if new.topics.get(name) is not topic and topic.topic_id not in new.topic_names
+            )
         return cls(
             topics_created=tuple(created),
             topics_deleted=tuple(deleted),
@@ -104,6 +109,18 @@ class MetadataDelta:
         return BrokerDelta(tuple(lead), tuple(follow), tuple(removed), tuple(reassigned))
 
 
+def changed_remote_logs(old: MetadataImage, new: MetadataImage) -> list[TopicIdPartition]:
+    """Returns the partitions whose record of the bucket is new, has changed or is gone."""
+    if old.remote_logs is new.remote_logs:
+        return []
+    # Unchanged records are the same objects, and comparing identities is much quicker than hashing each topic id.
+    unchanged = set(map(id, old.remote_logs.values()))
+    changed = [key for key, record in new.remote_logs.items() if id(record) not in unchanged]
+    if old.topic_names is not new.topic_names:  # only a deleted topic or a snapshot removes records
+        changed.extend(old.remote_logs.keys() - new.remote_logs.keys())
+    return changed
+
+
 def _partition_changes(before: TopicImage | None, topic: TopicImage) -> list[PartitionChange]:
     earlier = () if before is None else before.partitions
     changes = []
@@ -120,10 +137,9 @@ def _configs_changed(old: MetadataImage, new: MetadataImage) -> tuple[str, ...]:
     all_changed = _broker_settings(old) != _broker_settings(new) or old.file_settings() != new.file_settings()
 
     def changed(topic: TopicImage) -> bool:
-        if topic.topic_id not in old.topic_names:
-            return False
         key = (CONFIG_RESOURCE_TOPIC, topic.name)
-        return all_changed or old.configs.get(key) != new.configs.get(key)
+        differs = all_changed or old.configs.get(key) != new.configs.get(key)
+        return differs and topic.topic_id in old.topic_names
 
     return tuple(topic.name for topic in new.topics.values() if changed(topic))
 

@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from ...cluster.delta import changed_remote_logs
 from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import FileSystem, overwrite_small_file, read_file, write_file_atomically
 from ...cluster.process.time_slice import TimeSlice
@@ -193,10 +194,11 @@ def _has_same_settings(before: MetadataImage, after: MetadataImage) -> bool:
 
 
 def _deletes_past_bucket(before: MetadataImage, after: MetadataImage) -> bool:
-    return before.remote_logs is not after.remote_logs and any(
-        record.is_tiered and record.start_offset > before.remote_log(partition).end_offset
-        for partition, record in after.remote_logs.items()
-    )
+    for partition in changed_remote_logs(before, after):
+        record = after.remote_log(partition)
+        if record.is_tiered and record.start_offset > before.remote_log(partition).end_offset:
+            return True
+    return False
 
 
 def _encode(message: MetadataPosition | MetadataCopy) -> bytes:

@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 from ...cluster.clock import Clock
 from ...cluster.config_key import LONG_MAX
-from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta
+from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta, changed_remote_logs
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
@@ -460,10 +460,9 @@ class Partitions:
                 self._configs.pop(topic.topic_id, None)
                 self.traffic.deleted(topic.name)
             # Update these first and without an await, because settings and roles depend on them.
-            if new.remote_logs is not old.remote_logs:
-                for partition in self.by_key.values():
-                    if (record := new.remote_log(partition.topic_id_partition)) is not partition.bucket.record:
-                        partition.bucket.update(record)
+            for key in changed_remote_logs(old, new):
+                if (partition := self.by_key.get((key.topic_id.bytes, key.partition))) is not None:
+                    partition.bucket.update(new.remote_log(key))
             await self._one_by_one(self._reconfigure, delta.configs_changed)
             if new.configs is not old.configs:
                 self._take_quotas(new)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Iterator
 from contextlib import aclosing, suppress
 from typing import Final
 
@@ -73,12 +74,18 @@ class LogScrubber:
             await asyncio.sleep(min(max(_REST_MS_MIN, _REST_FACTOR * took_ms), self._config.scrub_interval_ms) / 1000)
             began_ms = self._saved_ms = self._clock.monotonic_ms()
             topic, partition, offset = self._read_place()
-            for log in sorted(self._logs.values(), key=lambda log: log.topic_partition):
+            for log in self._logs_by_name():
                 if log.topic_partition >= (topic, partition) and log.log_start_offset < log.log_end_offset:
                     await self._scrub_log(log, offset if log.topic_partition == (topic, partition) else 0)
             with suppress(OSError):  # then the next round is a short one
                 remove_if_present(self._file_system, self._path)
             took_ms = self._clock.monotonic_ms() - began_ms
+
+    def _logs_by_name(self) -> Iterator[PartitionLog]:
+        """Yields the logs that exist now and still do at their turn. A round can take hours, so it holds only names."""
+        for name in sorted(log.topic_partition for log in self._logs.values()):
+            if (key := self._logs.key_of(name)) is not None:
+                yield self._logs[key]
 
     async def _scrub_log(self, log: PartitionLog, offset: int) -> None:
         try:

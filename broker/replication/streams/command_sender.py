@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
+from itertools import islice
 from random import Random
 from typing import Final, Generic, Protocol, TypeVar
 
@@ -72,7 +73,7 @@ class CommandSender(Generic[T]):
 
     async def _send_some(self) -> bool:
         """Sends one command. Returns False if a part of it must be sent again after a pause."""
-        replicas = list(self._wanted)[:_REPLICAS_MAX]
+        replicas = list(islice(self._wanted, _REPLICAS_MAX))
         for replica in replicas:
             del self._wanted[replica]
         again = replicas

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from harness.metadata_cluster import cluster_of
-from klamm.cluster.delta import BrokerDelta, LocalPartition, MetadataDelta
+from klamm.cluster.delta import BrokerDelta, LocalPartition, MetadataDelta, changed_remote_logs
 from klamm.cluster.image import MetadataImage
+from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import BrokerId
+from klamm.proto.metadata_pb2 import MetadataRecord
 
 
 def test_nothing_changed() -> None:
@@ -102,3 +104,20 @@ def test_more_partitions_of_a_known_topic_have_no_old_one() -> None:
     delta = MetadataDelta.between(before, cluster.image)
     assert delta.topics_created == ()
     assert [(change.old, change.new.partition) for change in delta.partitions_changed] == [(None, 1), (None, 2)]
+
+
+def test_only_changed_and_removed_records_of_the_bucket_are_found() -> None:
+    cluster = cluster_of(1)
+    cluster.create_topic("a", partitions=2)
+    first, second = (partition.topic_id_partition for partition in cluster.image.topics["a"].partitions)
+
+    def uploaded(image: MetadataImage, number: int, end_offset: int) -> MetadataImage:
+        record = RemoteLogRecord(topic_id=first.topic_id.bytes, partition=number, end_offset=end_offset)
+        return image.replay([MetadataRecord(remote_log=record)], image.end_offset + 1)
+
+    both = uploaded(uploaded(cluster.image, 0, 5), 1, 5)
+    assert changed_remote_logs(cluster.image, both) == [first, second]
+    assert changed_remote_logs(both, both) == []
+    assert changed_remote_logs(both, uploaded(both, 1, 9)) == [second]
+    cluster.delete_topic("a")
+    assert sorted(changed_remote_logs(both, cluster.image)) == [first, second]

@@ -4,12 +4,14 @@ includes them again.
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import weakref
 from collections.abc import Iterator
 
 import pytest
-from klamm.cluster.process.long_lived import FEWEST, LongLivedReplicas
+from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.cluster.process.long_lived import FEWEST, QUIET_S, WAIT_S_MAX, LongLivedReplicas
 
 pytestmark = pytest.mark.job("slow")
 
@@ -58,13 +60,35 @@ def test_what_is_there_is_passed_over_and_again_when_there_is_much_more() -> Non
     assert ids.isdisjoint(map(id, gc.get_objects()))
 
 
-def test_what_replicas_that_went_leave_behind_is_collected() -> None:
-    replicas = LongLivedReplicas()
-    replica = Replica()
-    gone = weakref.ref(replica)
-    replicas.counted(4 * FEWEST)
-    del replica
-    gc.collect()
-    assert gone() is not None
-    replicas.counted(2 * FEWEST)
-    assert gone() is None
+def test_what_removed_replicas_leave_behind_is_collected_when_the_removals_are_over() -> None:
+    async def main(_: VirtualLoop) -> None:
+        replicas = LongLivedReplicas()
+        replica = Replica()
+        gone = weakref.ref(replica)
+        replicas.counted(8 * FEWEST)
+        del replica
+        gc.collect()
+        for left in (4 * FEWEST, 2 * FEWEST, FEWEST):
+            replicas.counted(left)
+            await asyncio.sleep(QUIET_S - 1)
+            assert gone() is not None
+        replicas.counted(FEWEST)  # other metadata do not put it off
+        await asyncio.sleep(2)
+        assert gone() is None
+
+    run_virtual(main)
+
+
+def test_removals_without_end_do_not_put_the_collection_off_forever() -> None:
+    async def main(_: VirtualLoop) -> None:
+        replicas = LongLivedReplicas()
+        replica = Replica()
+        gone = weakref.ref(replica)
+        replicas.counted(8 * FEWEST)
+        del replica
+        for removed in range(int(WAIT_S_MAX) + 2):
+            replicas.counted(FEWEST - removed)
+            await asyncio.sleep(1)
+        assert gone() is None
+
+    run_virtual(main)
