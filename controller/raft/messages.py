@@ -63,6 +63,7 @@ class RaftMessages(RaftReconfiguration):
     _assembler: SnapshotAssembler
     _voters_heard: set[tuple[int, NodeId]]  # (term, voter) of the votes for this node
     _leader_heard_at: float
+    _allowance_s: float  # what the size of the state adds to the timeouts in `_config`
     _lag_forgiven_s: dict[Any, float]  # at the leader: its own lag since each follower's last response
     _campaigns: int  # of this node, since it last knew a leader
     _sent_index: int  # the last entry that was sent to the others

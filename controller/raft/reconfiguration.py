@@ -64,7 +64,6 @@ class RaftReconfiguration(LibraryNames):
     _folder: QuorumFolder
     _journal: Journal
     _config: RaftConfig
-    _allowance_s: float  # what the size of the state adds to the timeouts in `_config`
     _now: Callable[[], float]
     _learners: Learners
     _pre_vote: PreVote
@@ -98,7 +97,7 @@ class RaftReconfiguration(LibraryNames):
 
     def live_voters(self) -> set[NodeId]:
         """Returns this leader, and the voters that hold entries of its term and have answered lately."""
-        since = self._now() - self._config.leader_fallback_timeout_ms / 1000 - self._allowance_s
+        since = self._now() - self._config.leader_fallback_timeout_ms / 1000
         first = self.no_op_index or 0
         return {self._self_id} | {
             node.id

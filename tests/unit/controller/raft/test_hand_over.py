@@ -36,8 +36,9 @@ def handing_over() -> Node:
 
 def lead_for(node: Node, duration_ms: int) -> None:
     """Lets time pass, in which controller 2 keeps responding."""
-    node.clock.now_ms += duration_ms
-    node.ack(2)
+    for passed_ms in range(0, duration_ms, 50):  # in steps, because a leader does not count its own lag
+        node.clock.now_ms += min(50, duration_ms - passed_ms)
+        node.ack(2)
 
 
 def depose(node: Node) -> None:
