@@ -229,7 +229,7 @@ class Cleaning:
                 raise CorruptRecordError(str(error)) from error
 
     def map_offsets(
-        self, sources: Sequence[SourceFile], start_offset: int, end_offset: int, keys_max: int
+        self, sources: Sequence[SourceFile], start_offset: int, end_offset: int, size_bytes: int
     ) -> OffsetMap:
         """Maps each key to its latest offset, from `start_offset` to `end_offset` or until the map is full. Records of
         aborted transactions do not count.
@@ -237,7 +237,7 @@ class Cleaning:
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
         """
-        offsets = OffsetMap(start_offset, keys_max)
+        offsets = OffsetMap(start_offset, size_bytes)
         aborted = self._aborted_from(sources[0])
         for source in sources:
             for batch, header in self._batches(source):

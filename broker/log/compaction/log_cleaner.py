@@ -37,7 +37,7 @@ from ..scrub import check_identities, confirm_damage
 from ..segments.segment import Segment
 from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
 from .cleaner_config import DEDUPE_BUFFER_BYTES, LogCleanerConfig
-from .offset_map import BYTES_PER_KEY, OffsetMap
+from .offset_map import OffsetMap
 
 if TYPE_CHECKING:
     from .cleaning import CleanedBytes, Cleaning
@@ -309,10 +309,9 @@ class LogCleaner:
         needed = [segment for _, segment in parts]
         try:
             buffer_bytes = MEMORY_SCALE.of_setting(self._config.dedupe_buffer_size, default=DEDUPE_BUFFER_BYTES)
-            keys_max = buffer_bytes // BYTES_PER_KEY
             offsets = await to_the_end(
                 asyncio.to_thread(
-                    cleaning.map_offsets, dirty, cleanable.first_dirty_offset, cleanable.end_offset, keys_max
+                    cleaning.map_offsets, dirty, cleanable.first_dirty_offset, cleanable.end_offset, buffer_bytes
                 )
             )
             check_identities(log, needed)  # the keys of a foreign file would remove records of the other segments

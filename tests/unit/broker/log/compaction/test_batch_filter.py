@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import sys
+import tracemalloc
 from collections.abc import Sequence
+from itertools import takewhile
+from random import Random
 from unittest.mock import Mock
 
 import pytest
@@ -11,7 +14,7 @@ from harness.keyed_logs import Pair, keyed_batch
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.broker.log.compaction.batch_filter import Cleaned, CleaningRules, empty_batch, filter_batch, map_batch
-from klamm.broker.log.compaction.offset_map import OffsetMap
+from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY, OffsetMap
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.records.batch import (
     COMPRESSION_NAMES,
@@ -40,7 +43,7 @@ def rules(
 ) -> CleaningRules:
     """Each key is in the map with its latest offset, and with those of `earlier`. The map begins at the lowest."""
     records = sorted([*earlier, *latest.items()], key=lambda record: record[1])
-    offsets = OffsetMap(records[0][1] if records else 0, 100)
+    offsets = OffsetMap(records[0][1] if records else 0, 1 << 20)
     for key, offset in records:
         assert offsets.put(key, offset)
     offsets.end_offset = end_offset
@@ -170,13 +173,53 @@ def test_records_that_cannot_be_read_are_an_error(position: int, byte: int) -> N
 
 
 def test_the_map_is_bounded_and_says_so() -> None:
-    offsets = OffsetMap(0, 2)
+    offsets = OffsetMap(0, 2 * BYTES_PER_KEY)
     assert offsets.put(b"a", 1) and offsets.put(LONG, 2) and offsets.put(b"a", 3)
     assert not offsets.put(b"b", 4)
     assert len(offsets) == 2
-    assert offsets.put(b"a", 10**15)
-    assert not offsets.put(b"a", 10**15 + 1)  # it would need another page of bits
-    assert not offsets.is_replaced(b"a", 10**15)
+    assert offsets.put(b"a", 10**6)
+    assert not offsets.put(b"a", 10**6 + 1)  # it would need another page of bits
+    assert not offsets.is_replaced(b"a", 10**6)
+
+
+@pytest.mark.parametrize("keys_before", [1, 50])
+def test_the_map_ends_before_an_offset_that_is_too_far_to_pack(keys_before: int) -> None:
+    offsets = OffsetMap(0, 200 * BYTES_PER_KEY)
+    assert all(offsets.put(b"%d" % number, 10**12 + number) for number in range(keys_before))
+    taken = list(takewhile(lambda number: offsets.put(b"far %d" % number, 10**15 + number), range(100)))
+    assert len(offsets) == keys_before + len(taken) < keys_before + 100
+    assert all(offsets.is_replaced(b"%d" % number, -1) for number in range(keys_before))
+
+
+def test_a_map_that_packs_its_keys_loses_none() -> None:
+    random = Random(1)
+    keys = [b"%d" % number * random.choice([1, 9]) for number in range(600)]
+    records = [(random.choice(keys), 7 * number) for number in range(3_000)]
+    start = records[1_000][1]
+    offsets = OffsetMap(start, 800 * BYTES_PER_KEY)
+    assert all(offsets.put(key, offset) for key, offset in records[1_000:])
+    latest = dict(records[1_000:])
+    assert len(offsets) == len(latest)
+    for key, offset in records:
+        assert offsets.is_replaced(key, offset) == (latest.get(key, -1) > offset)
+
+
+@pytest.mark.job("slow")
+@pytest.mark.parametrize("size_bytes", [1 << 20, 192 * 5_462 + 1_000])  # the second ends right after the dict has grown
+@pytest.mark.parametrize(("repeats", "step"), [(1, 1), (2, 1), (2, 500)])
+def test_a_full_map_stays_within_its_memory(size_bytes: int, repeats: int, step: int) -> None:
+    tracemalloc.start()
+    try:
+        before = tracemalloc.get_traced_memory()[0]
+        offsets = OffsetMap(0, size_bytes)
+        number = 0
+        while offsets.put(b"customer-%015d" % (number // repeats), 10**9 + number * step):
+            number += 1
+        peak = tracemalloc.get_traced_memory()[1] - before
+    finally:
+        tracemalloc.stop()
+    assert size_bytes / 2 < peak <= size_bytes
+    assert step > 1 or len(offsets) > size_bytes / 27
 
 
 @pytest.mark.job("slow")
@@ -185,7 +228,7 @@ def test_the_map_is_bounded_and_says_so() -> None:
     st.integers(0, 5000),
 )
 def test_a_record_is_replaced_if_a_later_one_of_its_key_is_mapped(steps: list[tuple[bytes, int]], start: int) -> None:
-    offsets = OffsetMap(start, 10**6)
+    offsets = OffsetMap(start, 10**8)
     records = []
     latest = {}
     offset = -1
@@ -200,7 +243,7 @@ def test_a_record_is_replaced_if_a_later_one_of_its_key_is_mapped(steps: list[tu
 
 
 def test_the_map_does_not_hold_on_to_long_keys() -> None:
-    offsets = OffsetMap(0, 2)
+    offsets = OffsetMap(0, 1000)
     key = LONG * len(LONG)
     references = sys.getrefcount(key)
     offsets.put(key, 1)
@@ -210,7 +253,7 @@ def test_the_map_does_not_hold_on_to_long_keys() -> None:
 def test_a_large_batch_has_pauses() -> None:
     batch = bytes(keyed_batch([(b"%d" % number, b"x" * 1000) for number in range(300)]))
     pause = Mock(return_value=None)
-    assert map_batch(batch, check_batch(batch), OffsetMap(0, 1000), pause)
+    assert map_batch(batch, check_batch(batch), OffsetMap(0, 1 << 20), pause)
     assert pause.call_count > 1
     pause.reset_mock()
     cleaned(batch, rules({})._replace(pause=pause))

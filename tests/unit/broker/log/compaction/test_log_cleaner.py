@@ -25,6 +25,7 @@ from harness.keyed_logs import (
 )
 from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
+from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
@@ -163,7 +164,7 @@ class Model:
 @pytest.mark.parametrize("seed", range(25))
 def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:
     random = Random(seed)
-    disk = CleanedDisk(dedupe_buffer_size=random.choice([1 << 20, 192 * 5]))
+    disk = CleanedDisk(dedupe_buffer_size=random.choice([1 << 20, 5 * BYTES_PER_KEY]))
     producers = {1: 0, 2: 0}
     for _ in range(3):
         fill(disk.log, random, 40, producers=producers)

@@ -25,7 +25,7 @@ from harness.keyed_logs import (
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.log.compaction.cleaning import Cleaning, Pace
-from klamm.broker.log.compaction.offset_map import OffsetMap
+from klamm.broker.log.compaction.offset_map import BYTES_PER_KEY, OffsetMap
 from klamm.broker.log.log_retention import delete_expired_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
@@ -73,7 +73,7 @@ def test_a_tombstone_that_the_map_had_no_space_for_stays_for_its_own_time() -> N
     """The batch also holds a tombstone from an earlier cleaning, whose delete horizon must not apply to this one."""
     disk = CleanedDisk(config=replace(COMPACTED, delete_retention_ms=1_000))
     cleaner = disk.manager.cleaner
-    cleaner._config = replace(cleaner._config, dedupe_buffer_size=192 * 2)
+    cleaner._config = replace(cleaner._config, dedupe_buffer_size=2 * BYTES_PER_KEY)
     append_keyed(disk.log, (b"b", b"value"))
     append_keyed(disk.log, (b"a", None), (b"c", b"x"), (b"b", None))
     for _ in range(20):
