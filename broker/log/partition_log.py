@@ -478,8 +478,14 @@ class PartitionLog:
         self.producer_states.advance_to(log_end_offset)
         if self._snapshots.count_appended(size, batches):
             self._snapshots.write_within(self.producer_states, self.segments.active.base_offset)
+            self._summaries.write_active(self.producer_states)
         if log_end_offset >= self._flush_at:
             self.want_flush()
+
+    def summarize_if_due(self) -> None:
+        """Summarizes the active segment if it has grown enough, so that a start after a kill need not read it."""
+        if self._snapshots.is_summary_due and self.failure is None and not self.closed:
+            self._summaries.write_active(self.producer_states)
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
         """Removes a half-written batch (rule 27). The caller resigns as leader."""
@@ -522,6 +528,7 @@ class PartitionLog:
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
         if not to_delete:
             self._summaries.write(old)
+        self._summaries.count_unsummarized()
         self.want_flush()
         return segment
 
@@ -682,7 +689,7 @@ class PartitionLog:
                 self.log_start_offset = log_start_offset
         if not position or segment is not self.segments.active or self.state.has_gaps:
             # Invalidate the old summaries. That is unnecessary if the active segment only gets shorter, because its
-            # summary then differs only in size, which recovery does not treat as a contradiction.
+            # summary then differs only in size or in the last batch. Recovery reads such a segment, and keeps it.
             self._summaries.next_generation(self.segments.from_offset(segment.base_offset))
         self.segments.discard_after(segment, self._inactive_segments.deleted_files)
         segment.cut_at(position, base_offset)
@@ -693,6 +700,7 @@ class PartitionLog:
         self.damage.truncated_to(end_offset)
         self.aborted.truncate_to(end_offset)
         self.replay_producers(end_offset, self.aborted.add)
+        self._summaries.count_unsummarized()
         self._flush_at = self._next_flush_offset()
         self.compaction.uncleaned_from(end_offset)
         self.state.limit_removal_marks(end_offset)

@@ -7,6 +7,10 @@ is right, and a segment that contradicts it is wrong. An older summary proves no
 Compaction begins a generation with each swap, but renews the other summaries only when it ends. Meanwhile the open log
 checks its files against the summaries in memory, whatever their generation. A start after a kill finds old summaries.
 It still trusts the segments that match them, and reads the others.
+
+The active segment is summarized too, with its indexes and a producer snapshot, whenever it has grown enough. After a
+kill, a start then reads only the batches that follow (`FrontFacts` in `recovery/start_table.py`). A truncation removes
+that summary before it changes the file.
 """
 
 from __future__ import annotations
@@ -20,6 +24,7 @@ from .damage import LogDamage
 from .errors import CorruptFileError
 from .log_parts import LogParts
 from .log_storage import LogStorage
+from .producers.producer_state import ProducerStates
 from .segments.segment import Segment
 from .segments.segment_summary import SegmentSummary, read_summary
 
@@ -34,11 +39,12 @@ class Summaries:
         self._segments = parts.segments
         self._epoch_cache = parts.epoch_cache
         self._aborted = parts.aborted
+        self._snapshots = parts.snapshots
         self._state = parts.state
         self._damage = damage
 
     def write(self, segment: Segment) -> None:
-        """Writes the summary of a segment that no longer grows, unless it is there. A damaged segment gets none."""
+        """Writes the summary of a segment whose indexes are written, unless it is there. A damaged one gets none."""
         damage = self._damage
         end_offset = self._damage.end_of(segment)
         first, end = damage.aborts_unknown or (0, 0)
@@ -65,6 +71,33 @@ class Summaries:
             logger.info("segment_summary_not_written path=%s error=%s", segment.path, error)
         else:
             self._write(segment, summary)
+
+    def write_active(self, states: ProducerStates) -> None:
+        """Summarizes the active segment as it is now. `states` is the state of the producers at the log end."""
+        segment = self._segments.active
+        self._snapshots.set_unsummarized(0, 0)  # also after a failure, so that not every round tries again
+        if not segment.size or self._damage:
+            return
+        try:
+            segment.maybe_write_indexes(final=False)
+        except OSError as error:
+            logger.info("segment_summary_not_written path=%s error=%s", segment.path, error)
+            for index in (segment.offset_index, segment.time_index):
+                if index.is_loaded:
+                    index.disown_file()
+            return
+        replaced = self._snapshots.write_interim(states, segment.base_offset)
+        self.write(segment)
+        if replaced is not None:
+            self._snapshots.discard_interim(replaced)
+
+    def count_unsummarized(self) -> None:
+        """Finds out how much of the active segment has no summary: at a start, and after the summary was removed."""
+        segment = self._segments.active
+        summary = segment.summary
+        size, offset = (0, segment.base_offset) if summary is None else (summary.size, summary.end_offset)
+        batches_max = self._damage.end_of(segment) - offset
+        self._snapshots.set_unsummarized(segment.size - size, batches_max)
 
     def write_missing(self) -> None:
         """Gives each rolled segment a summary, and brings all summaries to the current generation."""
@@ -121,7 +154,10 @@ class Summaries:
             except CorruptFileError as error:
                 self._storage.note_rebuilt(error, "memory")
                 segment.remove_summary()
-        if segment is not self._segments.active:
+        if segment is self._segments.active:
+            if segment.summary is None:
+                self.count_unsummarized()
+        else:
             self.write(segment)
 
 

@@ -144,6 +144,7 @@ class LogHousekeeping:
             (config.retention_check_interval_ms, self.apply_retention),
             (config.retention_check_interval_ms, self._verify_checkpoints),
             (config.checkpoint_interval_ms, self._checkpoint),
+            (config.checkpoint_interval_ms, self._summarize),
             (config.checkpoint_interval_ms, self.remove_due),
         ]
         frees_space = (self.apply_retention, self.remove_due)
@@ -299,6 +300,14 @@ class LogHousekeeping:
         for first in range(0, len(logs), _SYNCS_AT_ONCE):
             await asyncio.to_thread(self._sync_epochs, logs[first : first + _SYNCS_AT_ONCE])
         await self._write_checkpoints()
+
+    async def _summarize(self) -> None:
+        """Summarizes the active segments that have grown enough; see `summaries.py`."""
+        began_ms = self._clock.monotonic_ms()
+        for log in tuple(self._logs.values()):
+            if not self._disk.is_full and not log.is_moving:
+                log.summarize_if_due()
+            began_ms = await self._let_others_run(began_ms)
 
     async def _verify_checkpoints(self) -> None:
         self._restore_claim()

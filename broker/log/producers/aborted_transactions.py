@@ -253,6 +253,13 @@ class AbortedTransactions:
         if index.size:
             self._indexes.append(index)
 
+    def load_front(self, base_offset: int, end_offset: int, checksum: int) -> None:
+        """Loads like `load`, but for a segment that may have grown past `end_offset`. Later entries are dropped."""
+        if checksum != 0:
+            index = self._new(base_offset)
+            index.load_front(end_offset, checksum)
+            self._indexes.append(index)
+
     def discard_unloaded(self, base_offsets: Iterable[int]) -> None:
         """Removes the files of these segments, unless they were loaded.
 

@@ -5,6 +5,9 @@ take the latest snapshot at or before it, and apply the headers of the batches i
 
 When a broker fails, hundreds of logs are truncated at once. To keep the reading short then, the active segment has
 extra snapshots until it is rolled: many near its end, where most truncations fall, and fewer further away.
+
+The summary of the active segment needs a snapshot where it ends (`summaries.py`). If that is none of the above, it is
+an *interim* snapshot, which stays only until the next summary.
 """
 
 from __future__ import annotations
@@ -37,6 +40,11 @@ _DISTANCE_BATCHES: Final = 5_000
 """A snapshot is also due after this many batches, however small, because each header takes microseconds to read."""
 _WEIGHT: Final = 500
 """The distance is at least this many times a snapshot's size: with thousands of producers, one takes milliseconds."""
+_SUMMARIES_PER_DISTANCE: Final = 40
+"""A summary is worth writing after this fraction of the distance: 125 small batches, which a start reads in about the
+time that it needs to open a log."""
+_SUMMARY_WEIGHT: Final = 100
+"""Like `_WEIGHT`, for the distance between two summaries."""
 _STEP_BYTES: Final = 2 << 20
 _WITHIN_MAX: Final = 16
 """The most extra snapshots in the active segment. A roll has to rename them all while an append waits."""
@@ -56,6 +64,9 @@ class ProducerSnapshots:
         self._deleted_files: list[str] = []
         self.batch_weight = _DISTANCE_BYTES // _DISTANCE_BATCHES  # added to the size of each batch
         self.due_in = _DISTANCE_BYTES  # bytes until the next snapshot in the active segment
+        self._unsummarized = 0  # bytes of the active segment that no summary covers, with the weight of their batches
+        self._size_bytes = 0  # of the last snapshot that was written
+        self._interim: int | None = None
 
     def relocate(self, directory: str) -> None:
         """Goes on with a copy of the log's folder."""
@@ -81,7 +92,10 @@ class ProducerSnapshots:
         """
         offset = states.end_offset
         data = states.encode()
+        self._size_bytes = len(data)
         self.due_in = max(_DISTANCE_BYTES, _WEIGHT * len(data))
+        if offset == self._interim:
+            self._interim = None
         path = self.path(offset)
         self._unsynced.add(offset)
         descriptor = self._file_system.open(path, create=True)
@@ -122,8 +136,40 @@ class ProducerSnapshots:
 
     def count_appended(self, size_bytes: int, batches: int) -> bool:
         """Counts batches that were appended. Returns True if it is time for `write_within`."""
-        self.due_in -= size_bytes + batches * self.batch_weight
+        weight = size_bytes + batches * self.batch_weight
+        self._unsummarized += weight
+        self.due_in -= weight
         return self.due_in <= 0
+
+    def set_unsummarized(self, size_bytes: int, batches: int) -> None:
+        """Notes how much of the active segment no summary covers."""
+        self._unsummarized = size_bytes + batches * self.batch_weight
+
+    @property
+    def is_summary_due(self) -> bool:
+        """True if the active segment has grown enough to be worth a new summary, and the snapshot for it."""
+        distance = max(_DISTANCE_BYTES // _SUMMARIES_PER_DISTANCE, _SUMMARY_WEIGHT * self._size_bytes)
+        return self._unsummarized >= distance
+
+    def write_interim(self, states: ProducerStates, base_offset: int) -> int | None:
+        """Writes an interim snapshot like `write_within`, unless there is a snapshot at that offset.
+
+        Returns the offset of the interim one that it replaces. Pass that to `discard_interim` after the summary.
+        """
+        if states.end_offset in self._offsets:
+            return None
+        due_in = self.due_in
+        self.write_within(states, base_offset)
+        self.due_in = due_in
+        replaced, self._interim = self._interim, states.end_offset
+        return replaced if replaced is not None and base_offset < replaced < states.end_offset else None
+
+    def discard_interim(self, offset: int) -> None:
+        """Discards a snapshot that no summary needs any more. A failure only leaves the file to the next roll."""
+        if offset in self._offsets:
+            with suppress(OSError):
+                self._discard(offset)
+                self._offsets.remove(offset)
 
     def write_within(self, states: ProducerStates, base_offset: int) -> None:
         """Writes an extra snapshot within the segment that begins at `base_offset`. If there are many, another one is
@@ -159,12 +205,19 @@ class ProducerSnapshots:
         )
         return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
 
+    def read_at(self, offset: int) -> ProducerStates | None:
+        """Returns the snapshot at `offset`, or None if there is no intact one. It removes a damaged one.
+
+        :raises OSError: the disk failed.
+        """
+        return self._read(offset) if offset in self._offsets else None
+
     def verify(self, offset: int) -> bool:
         """Returns True if an intact snapshot is at `offset`. It removes a damaged one.
 
         :raises OSError: the disk failed.
         """
-        return offset in self._offsets and self._read(offset) is not None
+        return self.read_at(offset) is not None
 
     def _read(self, offset: int) -> ProducerStates | None:
         """Removes a damaged snapshot. The state at its offset then comes from an earlier one and the batches."""

@@ -37,9 +37,9 @@ class EpochRun:
     position: int = -1
     batches: int = 0  # 0: they were not read, because a summary tells of them
 
-    def add_batch(self, end_offset: int) -> None:
-        """Adds a batch that recovery has read."""
-        self.batches += 1
+    def add_batches(self, count: int, end_offset: int) -> None:
+        """Adds batches that recovery has read."""
+        self.batches += count
         self.end_offset = end_offset
 
     def extend_to(self, end_offset: int) -> None:

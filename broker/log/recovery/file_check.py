@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import remove_if_present
 from ....proto.identifiers import Offset, TopicId
+from ..checkpoints import DAMAGE_FILE
 from ..epoch_cache import EpochCache, EpochEntry
 from ..errors import CorruptFileError
 from ..log_storage import LogStorage
@@ -22,7 +23,7 @@ from ..state_file import NO_GAPS, NO_GENERATION, Doubt, StateVersion, StoredStat
 from .log_files import LogFiles, placeholder_id
 from .segment_facts import compare, confirmed_bytes, has_other_last_batch, set_file_aside
 from .segment_recovery import was_compacted
-from .start_table import Content, LogFacts, Place, SegmentFacts, State, Summary, Verdict, decide
+from .start_table import Content, FrontFacts, LogFacts, Place, SegmentFacts, State, Summary, Verdict, decide
 
 _ANYWHERE: Final = 2**63 - 1
 
@@ -147,6 +148,24 @@ class FileCheck:
             raise CorruptFileError(f"{segment.summary_path} is that of another partition")
         has_other_size = summary.size != segment.size and self._is_current(summary)
         return summary if segment.base_offset in self._trusted or has_other_size else None
+
+    def trusted_front(self, segment: Segment, following: int | None) -> SegmentSummary | None:
+        """Returns the summary of a segment if the batches that it describes need not be read after an unclean stop.
+
+        The segment may have grown since. `following` is the base offset of the next one.
+        """
+        last_run = self._last_run
+        summary = self.summaries.get(segment.base_offset)
+        if summary is None or last_run.clean or (following is not None and following < summary.end_offset):
+            return None
+        facts = FrontFacts(
+            has_last_batch=summary.size <= segment.size and not has_other_last_batch(segment, summary),
+            kept_power=last_run.kept_power,
+            is_synced=summary.end_offset <= last_run.recovery_point,
+            has_known_damage=DAMAGE_FILE in self._files.names,
+        )
+        is_same_file = segment.pread_if_possible(0, len(summary.first_batch)) == summary.first_batch
+        return summary if is_same_file and decide(facts) is Verdict.TRUST else None
 
     def _facts(
         self, segment: Segment, following: Segment | None, before: SegmentSummary | None, epochs: EpochCache | None

@@ -3,7 +3,8 @@
 A start has four steps. `start_table.py` makes the decisions in each of them.
 
 1. `file_check.py` sets wrong segments aside, and finds those that need not be read.
-2. The other segments are read batch by batch, and their small files are rebuilt (rule 40).
+2. The other segments are read batch by batch, and their small files are rebuilt (rule 40). If the front of a segment
+   has a summary that can be trusted, only the batches after it are read.
 3. Each damaged range is either left for a repair (rule 39), or the log is cut there (rule 18). What is cut off is set
    aside, unless it is only a half-written batch.
 4. The epochs, the producers and the state file are made to match the batches that are left.
@@ -54,7 +55,7 @@ from .epoch_checkpoint import EpochCheckpoint, epochs_below
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, runs_of
 from .file_check import FileCheck, LastRun
 from .log_files import INDEX_SUFFIXES, LogFiles
-from .segment_recovery import ScannedSegment, SegmentRecovery
+from .segment_recovery import ScannedSegment, SegmentRecovery, TrustedFront
 from .start_table import DamageFacts, State, Verdict, decide
 
 logger = logging.getLogger(__name__)
@@ -136,6 +137,8 @@ def load_log(
     for segment in parts.segments:  # an open log knows its files by their first batches
         segment.learn_first_batch()
     log.internals.summaries.write_missing()
+    log.internals.summaries.count_unsummarized()
+    log.summarize_if_due()  # or a broker that is killed again soon would read the same batches again
     for segment in parts.segments:
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)
@@ -216,7 +219,7 @@ class LogLoader:
         rows = SegmentList(segments)
         self._aborted.segments_recovered(partial(self._snapshots.aborts_in, rows))
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
-        unread = (segment for segment in segments if segment.base_offset not in self._scanned)
+        unread = (segment for segment in segments if not self._was_read_from_start(segment))
         below = partial(epochs_below, self._runs, unread, self._check.gaps_end is not None)
         cache = self._epochs.settle(epochs, start, end, below, is_synced=is_synced)
         self._settle_state(end, cache)
@@ -244,6 +247,10 @@ class LogLoader:
             epochs_unsynced=not is_synced and bool(self._epochs.on_disk),
             damage=FoundDamage(scanned_ranges, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
         )
+
+    def _was_read_from_start(self, segment: Segment) -> bool:
+        scanned = self._scanned.get(segment.base_offset)
+        return scanned is not None and not scanned.has_trusted_front
 
     # -- the state file
 
@@ -349,12 +356,16 @@ class LogLoader:
             following = segments[index + 1].base_offset if segment is not segments[-1] else None
             if self._use_summary(segment, following):
                 continue
+            front = self._load_front(segment, following)
             if following is None and segment.summary is not None and segment.summary.size == segment.size:
                 following = segment.summary.end_offset
             elif following is None and self._last_run.clean and DAMAGE_FILE in self._files.names and segment.size:
                 following = self._end_of_damaged(segment)
-            scanned = self._recovery.recover(segment, following)
-            segment.remove_summary(even_if_unknown=segment.base_offset in self._files.offsets[SUMMARY_SUFFIX])
+            scanned = self._recovery.recover(segment, following, front)
+            if front is not None and segment is segments[-1]:
+                segment.summary_read(front.summary)
+            else:
+                segment.remove_summary(even_if_unknown=segment.base_offset in self._files.offsets[SUMMARY_SUFFIX])
             self._scanned[segment.base_offset] = scanned
             self._end_offset = max([scanned.end_offset, *(damaged.end_offset for damaged in scanned.ranges)])
             tail = next((damaged for damaged in scanned.ranges if self._ends_log(damaged)), None)
@@ -423,6 +434,22 @@ class LogLoader:
         self._runs += runs_of(summary.epochs, summary.end_offset)
         self._end_offset = summary.end_offset
         return True
+
+    def _load_front(self, segment: Segment, following: int | None) -> TrustedFront | None:
+        """Loads the small files of a segment as they were at its summary. Returns None if all of it must be read."""
+        if segment.summary is not None:  # `_use_summary` has found that the files do not fit it
+            return None
+        summary = self._check.trusted_front(segment, following)
+        states = None if summary is None else self._snapshots.read_at(summary.end_offset)
+        if summary is None or states is None:
+            return None
+        try:
+            segment.resume_indexes(summary)
+            self._aborted.load_front(segment.base_offset, summary.end_offset, summary.aborts_checksum)
+        except CorruptFileError as error:  # no damage: these files are not synced while the segment grows
+            logger.info("segment_summary_not_used path=%s error=%s", segment.path, error)
+            return None
+        return TrustedFront(summary, states)
 
     # -- damage
 

@@ -46,7 +46,7 @@ def has_other_first_batch(segment: Segment, known: bytes) -> bool:
 
 
 def has_other_last_batch(segment: Segment, summary: SegmentSummary) -> bool:
-    """Returns True if a file of the summary's size does not end with the summary's last batch."""
+    """Returns True if the file does not have the summary's last batch where the summary says."""
     position = max(summary.size - parse_header(summary.last_batch).size_bytes, 0)
     return segment.pread_if_possible(position, HEADER_SIZE) != summary.last_batch
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from ....proto.identifiers import Offset
 from ....proto.records.batch import TRANSACTIONAL_FLAG
@@ -15,9 +15,17 @@ from ..producers.producer_state import ProducerStates
 from ..segments.batch_run import lacks_records
 from ..segments.segment import Segment
 from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
-from .epoch_recovery import EpochRun
+from ..segments.segment_summary import SegmentSummary
+from .epoch_recovery import EpochRun, runs_of
 
 _NEVER: Final = 2**63
+
+
+class TrustedFront(NamedTuple):
+    """The first batches of a segment, which a start does not read because a summary describes them."""
+
+    summary: SegmentSummary
+    states: ProducerStates  # where they end
 
 
 @dataclass(slots=True)
@@ -25,6 +33,7 @@ class ScannedSegment:
     """What was found in one segment."""
 
     end_offset: int  # of its last intact batch
+    has_trusted_front: bool = False  # its first batches were not read
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
     damaged_runs: list[EpochRun] = field(default_factory=list)  # one for each header that is left in the ranges
@@ -98,16 +107,27 @@ class SegmentRecovery:
             gaps_end=self._gaps_end if end_offset is None else None,
         )
 
-    def recover(self, segment: Segment, end_offset: int | None) -> ScannedSegment:
-        """Reads a segment, and rebuilds its indexes in memory. Its file stays as it is."""
+    def recover(self, segment: Segment, end_offset: int | None, front: TrustedFront | None) -> ScannedSegment:
+        """Reads a segment, and rebuilds its indexes in memory. Its file stays as it is.
+
+        With a `front`, whose index entries must be loaded, it reads only the batches after that.
+        """
         scanned = ScannedSegment(segment.base_offset)
         size = segment.size
         states: ProducerStates | None = None
         run = EpochRun(-1, 0, 0, 0)
         run_limit = -1
         scan = self.scan_of(segment, end_offset)
-        segment.start_indexes()
-        for part in scan.run():
+        if front is None:
+            segment.start_indexes()
+            parts = scan.run()
+        else:
+            summary = front.summary
+            scanned = ScannedSegment(summary.end_offset, True, runs_of(summary.epochs, summary.end_offset))
+            states = self._states = front.states
+            self._has_missed = False
+            parts = scan.run(summary.size, summary.end_offset)
+        while (part := next(parts, None)) is not None:
             if isinstance(part, DamagedRange):
                 scanned.ranges.append(part)
                 scanned.damaged_runs += [
@@ -126,12 +146,18 @@ class SegmentRecovery:
                 run_limit = self._next_boundary(base_offset)
                 scanned.runs.append(run)
             scanned.end_offset = last_offset + 1
-            run.add_batch(scanned.end_offset)
+            run.add_batches(1, scanned.end_offset)
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
                 states = self._states_before(segment) if states is None else states
                 if (aborted := replay_batch(states, scan.read, position, header)) is not None:
                     scanned.aborts.append(aborted)
+                continue
+            plain = scan.skim(position + header.size_bytes, scanned.end_offset, run.epoch, run_limit, segment.note)
+            if plain.batch_count:
+                scanned.end_offset = plain.end_offset
+                run.add_batches(plain.batch_count, plain.end_offset)
+                parts = scan.run(plain.end_position, plain.end_offset)
         segment.file_ends_at(size)  # `note` moves it
         self._settle_aborts(segment, scanned, states, end_offset)
         return scanned

@@ -79,6 +79,16 @@ class SegmentFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FrontFacts:
+    """The first batches of a segment, as far as its summary describes them, after an unclean stop."""
+
+    has_last_batch: bool  # the header of the summary's last batch is where the summary says
+    kept_power: bool = False  # the machine has run since the batches were written
+    is_synced: bool = False  # they end at or below the recovery point
+    has_known_damage: bool = False  # the last process has found damage in this log
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DamageFacts:
     """Bytes or offsets of a segment that hold no intact batch."""
 
@@ -102,7 +112,7 @@ class LogFacts:
     has_overlap: bool = False  # a segment begins inside the range of a current summary
 
 
-Facts = FolderFacts | SegmentFacts | DamageFacts | LogFacts
+Facts = FolderFacts | SegmentFacts | FrontFacts | DamageFacts | LogFacts
 
 
 def decide(facts: Facts) -> Verdict:
@@ -131,6 +141,18 @@ def decide(facts: Facts) -> Verdict:
         case SegmentFacts(summary=Summary.CURRENT | Summary.OLD, content=Content.SAME, is_synced=True):
             return Verdict.TRUST
         case SegmentFacts():
+            return Verdict.REBUILD
+
+        # The summary is from before a truncation, or the file has lost its end.
+        case FrontFacts(has_last_batch=False):
+            return Verdict.REBUILD
+        # The snapshot and the index of aborted transactions may lack what the damage hides.
+        case FrontFacts(has_known_damage=True):
+            return Verdict.REBUILD
+        case FrontFacts(kept_power=True) | FrontFacts(is_synced=True):
+            return Verdict.TRUST
+        # A power cut may have left holes among these batches.
+        case FrontFacts():
             return Verdict.REBUILD
 
         # A half-written batch, or the remains of a truncation.

@@ -1,8 +1,8 @@
 """What the offset index and the time index have in common: fixed-size entries in memory, and a file that lags behind.
 
-Entries are kept in memory in the format of the file, and written when the segment is rolled, flushed or closed. So an
-append needs no second system call. That is safe because after a crash the unflushed segments are scanned and their
-indexes rebuilt. A file is compared with its checksum whenever it is loaded (rule 40).
+Entries are kept in memory in the format of the file, and written when the segment is summarized, rolled or closed. So
+an append needs no second system call. That is safe because a start after a crash indexes the batches again that no
+summary covers. A file is compared with its checksum whenever it is loaded (rule 40).
 """
 
 from __future__ import annotations
@@ -94,13 +94,16 @@ class IndexFile:
         self._written = len(data)
 
     def _read(self) -> bytes:
-        try:
-            data = read_small_file(self._file_system, self.path)
-        except FileNotFoundError as error:
-            raise CorruptFileError(f"{self.path} is missing") from error
+        data = self._read_unchecked()
         if crc32c(data) != self._checksum:
             raise CorruptFileError(f"{self.path} has a wrong checksum")
         return data
+
+    def _read_unchecked(self) -> bytes:
+        try:
+            return read_small_file(self._file_system, self.path)
+        except FileNotFoundError as error:
+            raise CorruptFileError(f"{self.path} is missing") from error
 
     def expect(self, size: int, checksum: int) -> None:
         """Takes what a summary says of the file.
@@ -114,6 +117,24 @@ class IndexFile:
             raise CorruptFileError(f"{self.path} holds {status.size} bytes, not {size}")
         self._written = size
         self._checksum = checksum
+
+    def load_front(self, size: int, checksum: int) -> None:
+        """Loads the first `size` bytes of the file, which a summary describes, and cuts off the later entries.
+
+        :raises CorruptFileError: the file is missing, or begins with other entries.
+        :raises OSError: the disk failed.
+        """
+        if not size:
+            self.start_empty()
+            return
+        data = self._read_unchecked()
+        if len(data) < size or crc32c(data[:size]) != checksum:
+            raise CorruptFileError(f"{self.path} has a wrong checksum")
+        self._entries = bytearray(data)
+        self._written = len(data)
+        self._checksum = checksum
+        self.synced = False  # the last process has written it without a sync
+        self.keep(size // self.entry.size)
 
     def fingerprint(self) -> tuple[int, int]:
         """Returns size and checksum of a file with all entries.

@@ -631,6 +631,18 @@ class Segment:
         self.time_index.start_empty()
         self._forget_indexed()
 
+    def resume_indexes(self, summary: SegmentSummary) -> None:
+        """Loads both indexes as they were when this summary was written. The later batches must be noted again.
+
+        :raises CorruptFileError: a file does not begin as the summary says.
+        :raises OSError: the disk failed.
+        """
+        self.offset_index.load_front(summary.index_size, summary.index_checksum)
+        self.time_index.load_front(summary.time_index_size, summary.time_index_checksum)
+        self.set_largest(summary.largest_timestamp, summary.largest_offset)
+        indexed = self.offset_index.last()
+        self._bytes_since_index_entry = summary.size - (0 if indexed is None else indexed[1])
+
     def _forget_indexed(self) -> None:
         self._largest = (-1, self.base_offset)
         self._bytes_since_index_entry = 0

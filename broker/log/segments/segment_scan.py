@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import errno
 import re
+import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -22,7 +23,14 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from ....proto.identifiers import RECORD_BATCH_BYTES_MAX
-from ....proto.records.batch import HEADER_SIZE, MAGIC_V2, RecordBatchHeader, parse_header
+from ....proto.records.batch import (
+    HEADER_SIZE,
+    LENGTH_OVERHEAD,
+    MAGIC_V2,
+    TRANSACTIONAL_FLAG,
+    RecordBatchHeader,
+    parse_header,
+)
 from ..epoch_cache import EpochCache
 
 RELATIVE_OFFSET_MAX: Final = 2**31 - 1
@@ -35,6 +43,8 @@ _BAD_SECTORS_MAX: Final = 256
 """After this many, the rest of the file counts as unreadable. A disk may take seconds to give up on each."""
 _CRC_START: Final = 21
 _MAGIC_AT: Final = 16
+_PLAIN_HEADER: Final = struct.Struct(">qiibIhi8xq14xi")
+"""A header without its base timestamp and its producer."""
 _DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
 
 
@@ -59,6 +69,14 @@ class IntactBatch(NamedTuple):
 
     position: int
     header: RecordBatchHeader
+
+
+class PlainBatches(NamedTuple):
+    """Consecutive batches that `SegmentScan.skim` has found intact."""
+
+    batch_count: int
+    end_position: int
+    end_offset: int
 
 
 def is_damage(error: OSError) -> bool:
@@ -128,6 +146,42 @@ class SegmentScan:
         # A batch that is too far away for the relative offsets of one segment begins the next, after a gap.
         if end is not None and expected < end and not (self._gaps and end - expected > RELATIVE_OFFSET_MAX // 2):
             yield DamagedRange(expected, end, self._base_offset, self._size, self._size, MISSING)
+
+    def skim(
+        self, position: int, offset: int, epoch: int, offset_limit: int, note: Callable[[int, int, int, int], None]
+    ) -> PlainBatches:
+        """Checks ordinary batches as `run` does, but several times as fast, from the one at `position` on.
+
+        They must begin at `offset`, follow each other without a gap, end by `offset_limit`, have this leader epoch,
+        belong to no transaction, and lie in the part of the file that was read last. It stops before the first batch
+        that is different in any way, and leaves that to `run`. `note` is called with the position, the size, the last
+        offset and the largest timestamp of each batch.
+        """
+        data = self._data
+        data_position = self._data_position
+        at = position - data_position
+        if at < 0 or self._bad_sectors or self._epochs is not None or self._indexed is not None:
+            return PlainBatches(0, position, offset)
+        offset_limit = min(offset_limit, self._limit)
+        data_size = len(data)
+        unpack = _PLAIN_HEADER.unpack_from
+        count = 0
+        while at + HEADER_SIZE <= data_size:
+            base_offset, length, batch_epoch, magic, crc, attributes, delta, timestamp, records = unpack(data, at)
+            size = length + LENGTH_OVERHEAD
+            end = at + size
+            last_offset = base_offset + delta
+            if base_offset != offset or batch_epoch != epoch or not offset <= last_offset < offset_limit:
+                break
+            if magic != MAGIC_V2 or attributes & TRANSACTIONAL_FLAG or not records:
+                break
+            if size < HEADER_SIZE or end > data_size or crc32c(data[at + _CRC_START : end]) != crc:
+                break
+            note(data_position + at, size, last_offset, timestamp)
+            at = end
+            offset = last_offset + 1
+            count += 1
+        return PlainBatches(count, data_position + at, offset)
 
     def read(self, position: int, size: int) -> bytes:
         """Returns bytes of the file, with zeros for unreadable sectors; fewer if it ends early."""

@@ -1,8 +1,9 @@
-"""`<base offset>.summary`: what a segment and the small files beside it held when it stopped growing (rule 40).
+"""`<base offset>.summary`: what a segment and the small files beside it held at one time (rule 40).
 
 It has the checksums that Kafka's formats lack, and tells a missing `.txnindex` from a segment without aborted
-transactions. It is written when the segment is rolled, compacted or closed, and removed before it is truncated. It is
-never synced: a start reads the batches of a segment whose summary is missing or does not fit, so only time is lost.
+transactions. It is written now and then while the segment grows, and when it is rolled, compacted or closed. It is
+removed before the segment is truncated. It is never synced: a start reads the batches of a segment whose summary is
+missing or does not fit, so only time is lost.
 """
 
 from __future__ import annotations

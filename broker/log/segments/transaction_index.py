@@ -192,12 +192,15 @@ class TransactionIndex:
         if not self.size:
             self.remove()
         elif written > self.size:
-            descriptor = self._file_system.open(self._path)
-            self.synced = False
-            try:
-                self._file_system.truncate(descriptor, self.size)
-            finally:
-                self._file_system.close(descriptor)
+            self._cut_file()
+
+    def _cut_file(self) -> None:
+        descriptor = self._file_system.open(self._path)
+        self.synced = False
+        try:
+            self._file_system.truncate(descriptor, self.size)
+        finally:
+            self._file_system.close(descriptor)
 
     def remove(self) -> None:
         """Removes the file.
@@ -226,6 +229,29 @@ class TransactionIndex:
                     raise CorruptFileError(f"{self._path} has an entry that cannot be right: {marker}")
                 previous = offset
             self._note(markers, data)
+
+    def load_front(self, end_offset: int, checksum: int) -> None:
+        """Reads the entries of the markers below `end_offset`, and cuts off the rest of the file, which may be torn.
+
+        :raises CorruptFileError: these entries do not have this checksum; the file stays as it is.
+        :raises OSError: the disk failed.
+        """
+        previous = self.base_offset - 1
+        while self.size % _GROUP_BYTES == 0:
+            data = _pread(self._file_system, self._path, self.size, _GROUP_BYTES)
+            markers = []
+            complete = data[: len(data) - len(data) % _ENTRY.size]
+            for marker in map(AbortMarker._make, _WITHOUT_VERSION.iter_unpack(complete)):
+                if not previous < marker.offset < end_offset:
+                    break
+                markers.append(marker)
+                previous = marker.offset
+            if not markers:
+                break
+            self._note(markers, data[: len(markers) * _ENTRY.size])
+        if self.checksum != checksum:
+            raise CorruptFileError(f"{self._path} has a wrong checksum")
+        self._cut_file()
 
     def verify(self) -> None:
         """Reads the file again.

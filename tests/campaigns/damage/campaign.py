@@ -19,7 +19,7 @@ from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.polling import poll
 
 from campaigns.cluster.cluster import BROKERS, Cluster, ClusterSettings
-from campaigns.damage.disk_faults import copy_folder, damage
+from campaigns.damage.disk_faults import copy_folder, damage, damage_last_summary
 from campaigns.damage.workload import COMPACTED, PARTITIONS, WAIT_SECONDS_MAX, DamageWorkload
 from campaigns.faults.injector import Injection
 from campaigns.faults.plan import FaultKind
@@ -47,6 +47,8 @@ def _damage_files(fault: Injection[DamageWorkload]) -> None:
     _await_no_problem(lambda: _unequal_logs(cluster))  # the broker that is spared must have every record
     down = _bring_down(fault, victims)
     for broker, old_copy in old_copies.items():
+        if random.random() < 0.5 and (description := damage_last_summary(broker.data_folder, old_copy, random)):
+            fault.begin(broker.name, description)
         for _ in range(random.randint(1, 3)):
             if broker.data_folder.exists():
                 fault.begin(broker.name, damage(broker.data_folder, old_copy, random, is_running=broker not in down))

@@ -10,7 +10,10 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from klamm.broker.log.errors import CorruptFileError
+from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
+from klamm.cluster.process.file_system import RealFileSystem
 
 SECTOR_BYTES: Final = 512
 HEADER_BYTES: Final = 21
@@ -27,6 +30,21 @@ def damage(folder: Path, old_copy: Path, random: Random, *, is_running: bool) ->
         with contextlib.suppress(FileNotFoundError):  # a running broker deletes files, too
             if description := fault(path, old_copy / path.relative_to(folder), random):
                 return f"{path.relative_to(folder)}: {description}"
+
+
+def damage_last_summary(folder: Path, old_copy: Path, random: Random) -> str:
+    """Makes the summary of some active segment stale, torn, or one from before a truncation; "" if there is none."""
+    last_segments = (max(each.glob("*.log"), default=None) for each in sorted(folder.glob("*/")))
+    summaries = [path.with_suffix(".summary") for path in last_segments if path is not None]
+    summaries = [path for path in summaries if path.exists()]
+    if not summaries:
+        return ""
+    path = random.choice(summaries)
+    fault = random.choice((_bring_back, _shorten, _describe_truncated_batches))
+    with contextlib.suppress(FileNotFoundError, CorruptFileError):
+        if description := fault(path, old_copy / path.relative_to(folder), random):
+            return f"{path.relative_to(folder)}: {description}"
+    return ""
 
 
 def copy_folder(folder: Path, target: Path) -> None:
@@ -109,6 +127,15 @@ def _bring_back(path: Path, old: Path, _: Random) -> str:
         return ""
     path.write_bytes(content)
     return "replaced by an old copy"
+
+
+def _describe_truncated_batches(path: Path, _: Path, __: Random) -> str:
+    """The campaign's replicas never diverge, so this makes up a summary of other batches, none of them aborted."""
+    summary = read_summary(RealFileSystem(), str(path))
+    last_batch = bytearray(summary.last_batch)
+    last_batch[HEADER_BYTES - 1] ^= 0xFF  # its CRC
+    path.write_bytes(summary._replace(last_batch=bytes(last_batch), aborts_checksum=0).encode())
+    return "replaced by one from before a truncation"
 
 
 def _overwrite(path: Path, position: int, content: bytes) -> None:

@@ -16,7 +16,9 @@ from campaigns.workload import Options, Report, Workload
 PLAIN: Final = "orders"
 TRANSACTIONAL: Final = "payments"
 COMPACTED: Final = "prices"
-PARTITIONS: Final = ((PLAIN, 0), (PLAIN, 1), (PLAIN, 2), (TRANSACTIONAL, 0), (COMPACTED, 0))
+LARGE: Final = "invoices"
+"""It has one segment, which grows enough to be summarized. So a start after a kill trusts its front."""
+PARTITIONS: Final = ((PLAIN, 0), (PLAIN, 1), (PLAIN, 2), (TRANSACTIONAL, 0), (COMPACTED, 0), (LARGE, 0))
 GROUP: Final = "billing"
 WAIT_SECONDS_MAX: Final = 90
 
@@ -32,7 +34,7 @@ class Record(NamedTuple):
 
 
 class DamageWorkload(Workload):
-    """Writes to a plain topic, a transactional one, and a transactional and compacted one, and commits an offset.
+    """Writes to a plain topic, two transactional ones, and one that is also compacted, and commits an offset.
 
     It has no clients in the background. The fault and the checker call `write` and `check` between their steps.
     """
@@ -57,6 +59,7 @@ class DamageWorkload(Workload):
             NewTopic(PLAIN, 3, 3, config=_SMALL_SEGMENTS),
             NewTopic(TRANSACTIONAL, 1, 3, config=_SMALL_SEGMENTS),
             NewTopic(COMPACTED, 1, 3, config=_SMALL_SEGMENTS | _COMPACTION),
+            NewTopic(LARGE, 1, 3),
         ]
         for future in admin.create_topics(topics).values():
             future.result(WAIT_SECONDS_MAX)
@@ -73,7 +76,7 @@ class DamageWorkload(Workload):
         for commits in (True, False, random.random() < 0.5, True):
             producer.begin_transaction()
             prices = [(COMPACTED, 0, b"%d" % random.randrange(_KEYS)) for _ in range(40)]
-            sent = self._send(producer, [*prices, *[(TRANSACTIONAL, 0, None)] * 30])
+            sent = self._send(producer, [*prices, *[(TRANSACTIONAL, 0, None)] * 30, *[(LARGE, 0, None)] * 3])
             if commits:
                 producer.commit_transaction(WAIT_SECONDS_MAX)
                 self._commit(sent)
@@ -134,7 +137,8 @@ class DamageWorkload(Workload):
     def _send(self, producer: Producer, places: list[tuple[str, int, bytes | None]]) -> list[Any]:
         outcomes: list[Any] = []
         for topic, number, key in places:
-            value = None if key and self.random.random() < 0.15 else self.random.randbytes(200)
+            size = 20_000 if topic == LARGE else 200
+            value = None if key and self.random.random() < 0.15 else self.random.randbytes(size)
             producer.produce(topic, value, key, number, on_delivery=lambda *outcome: outcomes.append(outcome))
         unanswered = producer.flush(WAIT_SECONDS_MAX)
         errors = {f"{message.topic()}-{message.partition()} {error.name()}" for error, message in outcomes if error}

@@ -11,7 +11,7 @@ from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches
 from simulator.damage.blackout import blackout
-from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
+from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by, segments_of
 from simulator.damage.injector import CONTROLLER_FOLDER, SECTOR_BYTES
 from simulator.damage.lost_quorum import lose_quorum, recover, start_old_controllers
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode, Node
@@ -175,6 +175,30 @@ def restore_file(world: ClusterWorld, random: Random) -> None:
     _on_a_broker(world, random, has_changed, world.damage.restore)
 
 
+def spoil_last_summary(world: ClusterWorld, random: Random) -> None:
+    """Tears the summary of an active segment, or puts back an old one, which may be from before a truncation.
+
+    The old indexes may come back with it, so that their checksums fit.
+    """
+
+    def is_wanted(node: BrokerNode, path: str) -> bool:
+        return is_segment(path) and path == segments_of(node.disk.files, str(partition_named_by(path)))[-1]
+
+    def strike(node: BrokerNode, segment: str) -> bool:
+        stem = segment.removesuffix(".log")
+        summary = f"{stem}.summary"
+        old = world.damage.old_copies.get(node.name, {})
+        if summary not in old or random.random() < 0.2:
+            return summary in node.disk.files and _damage(world, node, summary, random)
+        if random.random() < 0.5:
+            for suffix in (".index", ".timeindex", ".txnindex"):
+                if stem + suffix in old:
+                    world.damage.restore(node, stem + suffix)
+        return world.damage.restore(node, summary)
+
+    _on_a_broker(world, random, is_wanted, strike)
+
+
 def _on_a_folder(world: ClusterWorld, random: Random, strike: Callable[[BrokerNode, str], bool]) -> None:
     """Folders are only exchanged while their broker is down."""
 
@@ -260,7 +284,7 @@ def cut_followers_off(world: ClusterWorld, random: Random) -> None:
 
 DAMAGE_FAULTS: Final = (
     *(halt_broker, halt_controller, halt_brokers, halt_all, start_one, start_all),
-    *(damage_segment, damage_file, lose_files, take_copies, restore_file),
+    *(damage_segment, damage_file, lose_files, take_copies, restore_file, spoil_last_summary),
     *(restore_partition, lose_partition, restore_broker, damage_controller, restore_controller),
     *(shift_clock, reset_clocks, churn, isolate_broker, cut_followers_off),
     *(lose_quorum, start_brokers, start_old_controllers, recover, blackout),

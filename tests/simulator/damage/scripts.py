@@ -63,7 +63,16 @@ def _copy_taken(random: Random, halt: str) -> list[Step]:
     return [*taken, (random.choice((200, 700, 1_500)), "calm")]
 
 
+def _old_summaries(random: Random) -> list[Step]:
+    """The copies are taken while a leader has records that it will truncate, if the broker that is cut off led."""
+    diverge = [(0, "isolate_broker"), (random.choice((100, 400)), "take_copies"), (2_500, "reconnect")]
+    spoil = [(0, "spoil_last_summary")] * random.choice((2, 5, 10))
+    return [*diverge, (random.choice((300, 1_000)), "kill_all"), *spoil, (10, "start_all")]
+
+
 def _copies(random: Random) -> list[Step]:
+    if random.random() < 0.25:
+        return _old_summaries(random)
     if random.random() < 0.4:
         return [*_copy_taken(random, "halt_broker"), *_strikes(random, ("restore_file",))]
     faults = ("restore_partition", "restore_broker", "restore_broker", "lose_partition")

@@ -9,7 +9,10 @@ from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.recovery import loader
 from klamm.broker.log.recovery.file_check import FileCheck
 from klamm.broker.log.recovery.loader import LogLoader
+from klamm.broker.log.recovery.segment_recovery import SegmentRecovery
 from klamm.broker.log.recovery.start_table import DamageFacts, Facts, Verdict, decide
+from klamm.broker.log.segments.index_file import IndexFile
+from klamm.broker.log.segments.transaction_index import TransactionIndex
 from simulator.mutants.mutant import LIVENESS, Mutant, Replace, rewrite
 
 
@@ -71,5 +74,44 @@ MUTANTS: Final = (
         (18, 2, 3),
         (Replace(loader, "decide", _repairs_torn_tails),),
         prefer=("power",),
+    ),
+    Mutant(
+        "front_trusted_after_power_cut",
+        "After a power cut, a start trusts the summary of the last segment past the recovery point.",
+        "Rule 18: the summary may have reached the disk without its batches.",
+        (18, 2, 3),
+        (rewrite(FileCheck, "trusted_front", ("kept_power=last_run.kept_power", "kept_power=True")),),
+        prefer=("power",),
+    ),
+    Mutant(
+        "front_from_before_a_truncation",
+        "A start trusts the summary of the last segment without looking for its last batch.",
+        "A summary from before a truncation describes other batches, with other epochs and producers.",
+        (40, 14, 18),
+        (rewrite(FileCheck, "trusted_front", (" and not has_other_last_batch(segment, summary)", "")),),
+        damage=("copies",),
+    ),
+    Mutant(
+        "front_index_believed",
+        "A start takes the front of the last segment's indexes without their checksums.",
+        "Look-ups by offset or time begin at a wrong place.",
+        (40,),
+        (rewrite(IndexFile, "load_front", (" or crc32c(data[:size]) != checksum", "")),),
+        damage=("files",),
+    ),
+    Mutant(
+        "front_aborts_believed",
+        "A start takes the front of the last segment's `.txnindex` without its checksum.",
+        "Consumers with read_committed get aborted records.",
+        (40, 45, "T3", "T18"),
+        (rewrite(TransactionIndex, "load_front", ("if self.checksum != checksum:", "if False:")),),
+        damage=("files",),
+    ),
+    Mutant(
+        "front_forgets_open_transactions",
+        "A start that skips the front of a segment does not know the transactions that are open where it ends.",
+        "If they are aborted later in that segment, consumers with read_committed get their records.",
+        (40, "T3", "T18"),
+        (rewrite(SegmentRecovery, "recover", ("= front.states", "= ProducerStates(summary.end_offset)")),),
     ),
 )
