@@ -66,6 +66,7 @@ class Flusher:
     def epochs_written(self, *, synced: bool) -> None:
         """Notes that the epoch checkpoint was written. If it was not synced, the next flush does that."""
         self._epochs_written += 1
+        self._storage.note_change()
         if synced:
             self._epochs_synced = self._epochs_written
 
@@ -106,6 +107,7 @@ class Flusher:
             self.recovery_point, self._truncation = before
 
         self._state.set_truncation_pending(True)
+        self._storage.note_change()
         self.recovery_point = min(self.recovery_point, Offset(offset))
         if self._truncation is None or offset < self._truncation:
             self._truncation = offset
@@ -203,6 +205,7 @@ class Flusher:
         else:
             target = min(target, Offset(self._truncation))
         self.recovery_point = max(self.recovery_point, target)
+        self._storage.note_change()
 
     async def _sync(self, segment: Segment) -> None:
         if segment.removed:  # while another segment was being synced
@@ -265,6 +268,7 @@ class Flusher:
         self._truncation = None
         self._state.set_truncation_pending(False)
         self.recovery_point = target
+        self._storage.note_change()
 
     def _sync_folders(self, epochs: bool) -> None:
         """Syncs the names of the segments, the state file and, if asked, the epoch checkpoint. The first call also

@@ -129,6 +129,7 @@ class LeaderEpochs:
     def _write(self, *, sync: bool) -> None:
         entries = self._cache.entries
         storage = self._storage
+        storage.note_change()  # the cache has changed, even if the write fails
         storage.pool.with_descriptor_retry(lambda: write_epochs(storage.file_system, self._path, entries, sync=sync))
         self._flusher.epochs_written(synced=sync)
         self._is_owed = False

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Protocol, TypeVar
 
+from ...proto.identifiers import Offset
+
 Log_contra = TypeVar("Log_contra", contravariant=True)
 """Stands for `PartitionLog`, whose module imports this one."""
 
@@ -16,7 +18,7 @@ class DirectoryListener(Protocol[Log_contra]):
     """The log directory that holds a log; see `PartitionLog.join_directory`."""
 
     def write_checkpoints(self, log: Log_contra) -> None:
-        """Writes the directory's checkpoints at once. Blocks.
+        """Writes the directory's checkpoints at once, unless they have this log's start and promise no more. Blocks.
 
         :raises OSError: the disk failed.
         """
@@ -26,6 +28,15 @@ class DirectoryListener(Protocol[Log_contra]):
 
         :raises OSError: the disk failed.
         """
+
+    def prepare_cut(self, log: Log_contra, offset: Offset) -> bool:
+        """Returns True if a truncation to this offset should wait for `checkpoint`."""
+
+    async def checkpoint(self) -> None:
+        """Writes the checkpoints in a thread. A failure is only logged."""
+
+    def log_changed(self, log: Log_contra) -> None:
+        """Has the background work visit this log."""
 
     def flush_wanted(self, log: Log_contra) -> None:
         """Starts a flush in the background, because `flush_due` may have become true."""

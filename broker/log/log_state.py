@@ -96,6 +96,7 @@ class LogState:
             raise
         self.durable_version = stored.version
         self._is_owed = False
+        self._storage.note_change()
 
     def store_if_space(self, stored: StoredState) -> None:
         """Stores the state.

@@ -28,6 +28,9 @@ class StorageListener(Protocol):
     def file_not_found(self) -> None:
         """Signals that a file of the log was not found."""
 
+    def note_change(self) -> None:
+        """Signals a change that the checkpoints or the housekeeping must see."""
+
 
 class LogStorage:
     """One per log. `failure` says why the log cannot be used; None while it can."""
@@ -104,6 +107,11 @@ class LogStorage:
         """Reports that a file of the log was not found; see `LostFiles.notice`. Call this on the event loop."""
         if self._listener is not None:
             self._listener.file_not_found()
+
+    def note_change(self) -> None:
+        """Reports a change to the open log; see `PartitionLog.note_change`."""
+        if self._listener is not None:
+            self._listener.note_change()
 
     def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
         """Reports that a small file of this log is being rebuilt; see `RebuiltFiles.note`."""

@@ -1,6 +1,7 @@
 """Every log of a broker, with its high watermark as far as this broker knows it.
 
-The log manager adds and removes logs; the background work (housekeeping, compaction, checkpoints) reads the table.
+The log manager adds and removes logs; the background work (housekeeping, compaction, checkpoints) reads the table. Work
+that comes every few seconds visits only the logs that have changed, so an idle log costs nothing.
 """
 
 from __future__ import annotations
@@ -13,6 +14,11 @@ from .partition_log import PartitionLog
 HighWatermarkOf = Callable[[TopicIdPartition], Offset | None]
 
 
+def key_of_log(log: PartitionLog) -> TopicIdPartition:
+    """Returns the key that a log has in a table."""
+    return TopicIdPartition(log.topic_id, log.topic_partition.partition)
+
+
 class LogTable(Mapping[TopicIdPartition, PartitionLog]):
     """Logs by the id of their topic. There is one log per name, too: the name is that of its folder."""
 
@@ -22,6 +28,11 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         self.noted_high_watermarks: dict[TopicPartition, Offset] = {}
         """As of the last checkpoint, also of logs that are gone."""
         self.high_watermark_of: HighWatermarkOf | None = None
+        # These are ordered sets.
+        self._uncheckpointed: dict[PartitionLog, None] = {}
+        self._untended: dict[PartitionLog, None] = {}
+        self.flushed_by_time: dict[PartitionLog, None] = {}
+        """The logs whose topics have set flush.ms."""
 
     def attach_replicas(self, high_watermark_of: HighWatermarkOf | None) -> None:
         """Asks the replica manager for high watermarks from now on. It returns None for partitions it does not know."""
@@ -51,16 +62,43 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
 
     def add(self, log: PartitionLog) -> None:
         """Adds a log that was loaded or created."""
-        key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
+        key = key_of_log(log)
         self._logs[key] = log
         self._keys[log.topic_partition] = key
+        self.note_change(log)
 
     def remove(self, key: TopicIdPartition) -> PartitionLog:
         """Removes and returns a log whose folder has another name now."""
         log = self._logs.pop(key)
         del self._keys[log.topic_partition]
         self.noted_high_watermarks.pop(log.topic_partition, None)
+        for logs in (self._uncheckpointed, self._untended, self.flushed_by_time):
+            logs.pop(log, None)
         return log
+
+    def note_change(self, log: PartitionLog) -> None:
+        """Has the background work visit this log; see `PartitionLog.note_change`."""
+        self._uncheckpointed[log] = None
+        self._untended[log] = None
+        if log.config.flush_ms is None:
+            self.flushed_by_time.pop(log, None)
+        else:
+            self.flushed_by_time[log] = None
+
+    def take_uncheckpointed(self) -> dict[PartitionLog, None]:
+        """Returns the logs that have changed since the last call. The checkpointer calls this."""
+        logs, self._uncheckpointed = self._uncheckpointed, {}
+        return _listening_again(logs)
+
+    def take_untended(self) -> list[PartitionLog]:
+        """Returns the logs that have changed since the last call. The housekeeping calls this."""
+        logs, self._untended = self._untended, {}
+        return list(_listening_again(logs))
+
+    @property
+    def untended(self) -> list[PartitionLog]:
+        """The logs that `take_untended` would return."""
+        return list(self._untended)
 
     def high_watermark(self, key: TopicIdPartition) -> Offset:
         """Returns the replica manager's high watermark or, until it knows the partition, the last checkpoint's.
@@ -79,3 +117,9 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
             log = self._logs.get(key)
             if log is not None:
                 self.noted_high_watermarks[log.topic_partition] = self.high_watermark(key)
+
+
+def _listening_again(logs: dict[PartitionLog, None]) -> dict[PartitionLog, None]:
+    for log in logs:
+        log.report_next_append()
+    return logs

@@ -82,6 +82,9 @@ class PartitionLog:
     """The log of one replica on this broker."""
 
     def __init__(self, storage: LogStorage, config: LogConfig, parts: LogParts) -> None:
+        self._directory_listener: DirectoryListener[PartitionLog] | None = None
+        self._is_append_reported = False  # the log directory knows that the log has grown
+
         segments = parts.segments
         state = parts.state
         self.storage = storage
@@ -97,7 +100,7 @@ class PartitionLog:
         self.epoch_cache = parts.epoch_cache
         self.producer_states = parts.producer_states
         self.aborted = parts.aborted
-        self.compaction = CompactionProgress(state, parts.epoch_cache, self.write_checkpoints)
+        self.compaction = CompactionProgress(state, parts.epoch_cache, self.write_checkpoints, self.note_change)
         self.damage = LogDamage(
             storage,
             segments,
@@ -133,7 +136,6 @@ class PartitionLog:
         self.first_leader_epoch = LeaderEpoch(0)  # the partition's first epoch, even if its records are gone
         self.uploaded_below = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
 
-        self._directory_listener: DirectoryListener[PartitionLog] | None = None
         self.disk = DiskGauge()
         self.is_moving = False  # True during a move to another log directory, when compaction skips the log
 
@@ -194,6 +196,7 @@ class PartitionLog:
         """Makes the log part of a log directory: after it was loaded or created, and again after each move."""
         self._directory_listener = listener
         self.disk = disk
+        self._is_append_reported = False
 
     def begin_move(self) -> None:
         """Keeps compaction away from the log while it is copied to another log directory."""
@@ -207,10 +210,36 @@ class PartitionLog:
         """Notes that a start has found the log to lack committed records, from its end up to this offset (rule 40)."""
         self.missing_up_to = up_to
         self.missing_epoch = latest_epoch
+        self.note_change()
 
     def stop_missing_records(self) -> None:
         """Notes that the missing records are back, or are lost for good."""
         self.missing_up_to = Offset(0)
+        self.note_change()
+
+    def note_change(self) -> None:
+        """Has the background work of the log directory visit this log, which it does not do for an idle one.
+
+        Call this when anything changes that the checkpoints hold, or that the housekeeping looks at every few seconds.
+        """
+        if self._directory_listener is not None and not self.closed:
+            self._directory_listener.log_changed(self)
+
+    def report_next_append(self) -> None:
+        """Makes the next append call `note_change`. Further ones do not, until this is called again."""
+        self._is_append_reported = False
+
+    def prepare_cut(self, offset: Offset) -> bool:
+        """Returns True if `truncate_to` would hold up the event loop to write the checkpoints.
+
+        To avoid that, wait for `checkpoint` and ask again.
+        """
+        return self._directory_listener is not None and self._directory_listener.prepare_cut(self, offset)
+
+    async def checkpoint(self) -> None:
+        """Returns when the log directory has tried to write its checkpoints."""
+        if self._directory_listener is not None:
+            await self._directory_listener.checkpoint()
 
     def write_checkpoints(self) -> None:
         """Has the checkpoints written at once; see `DirectoryListener`."""
@@ -476,6 +505,9 @@ class PartitionLog:
         """Updates the end of the log after an append of `size` bytes."""
         self.log_end_offset = Offset(log_end_offset)
         self.producer_states.advance_to(log_end_offset)
+        if not self._is_append_reported:
+            self._is_append_reported = True
+            self.note_change()
         if self._snapshots.count_appended(size, batches):
             self._snapshots.write_within(self.producer_states, self.segments.active.base_offset)
             self._summaries.write_active(self.producer_states)
@@ -728,6 +760,7 @@ class PartitionLog:
         """Lowers the log start in memory. `LogRepair.lower_start` prepares the segments, and stores it."""
         self._reader.forget_positions()
         self.log_start_offset = offset
+        self.note_change()
 
     def truncate_fully_and_start_at(self, offset: Offset) -> None:
         """Empties the log; the next batch gets `offset`. A log that had failed can be used again.
@@ -813,6 +846,7 @@ class PartitionLog:
         moves = offset > self.log_start_offset
         if moves:
             self.log_start_offset = offset
+            self.note_change()
             self._epochs.truncate_from_start(offset)
         self.state.explain(offset, self.log_start_offset)
         if self.config.writes_log_start:
@@ -829,6 +863,20 @@ class PartitionLog:
                 raise self.storage.error("cannot write a checkpoint", error) from error
             self._owes_log_start = False
         return moves
+
+    def begin_to_hide_below(self, offset: Offset) -> None:
+        """Moves the log start, and leaves the wait for the disk to the next `advance_log_start_to` with `at_once`.
+
+        :raises OffsetOutOfRangeError, KafkaStorageError: as `advance_log_start_to`.
+        """
+        if offset > self.log_start_offset:
+            self._owes_log_start = True
+            self.advance_log_start_to(offset)
+
+    @property
+    def owes_log_start(self) -> bool:
+        """True if the log start must be written before the log is truncated."""
+        return self._owes_log_start
 
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed for deletion since the last call.
@@ -914,6 +962,7 @@ class PartitionLog:
     def update_config(self, config: LogConfig) -> None:
         """Applies a new configuration, beginning with the next append and the next retention run."""
         self.config = config
+        self.note_change()
         self._move_flush_offset()
         if self.owes_flush:
             self.want_flush()

@@ -98,6 +98,7 @@ class Summaries:
         size, offset = (0, segment.base_offset) if summary is None else (summary.size, summary.end_offset)
         batches_max = self._damage.end_of(segment) - offset
         self._snapshots.set_unsummarized(segment.size - size, batches_max)
+        self._storage.note_change()
 
     def write_missing(self) -> None:
         """Gives each rolled segment a summary, and brings all summaries to the current generation."""

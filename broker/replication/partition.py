@@ -80,6 +80,9 @@ class PartitionHost(LeaderHost, Protocol):
     def flush_first(self, partition: Partition) -> None:
         """Flushes this follower's log before its leader learns the log end offset."""
 
+    def checkpoint_first(self, partition: Partition) -> None:
+        """Stops fetching until the checkpoints of this follower's log directory have been written."""
+
     def damage_found(self, partition: Partition) -> None:
         """Starts to repair this replica's log."""
 
@@ -432,6 +435,9 @@ class Partition:
             action = self.compaction.check(action, data)
         if isinstance(action, (TruncateTo, StartOverAt)):
             action = self.guard.check_cut(action, response, data, keeps_copy=self.compaction.keeps_copy)
+        if isinstance(action, TruncateTo) and self._must_wait_to_cut(action.offset, response.log_start_offset):
+            self.host.checkpoint_first(self)  # the leader then gives the same answer again
+            return Discard()
         old_high_watermark = self._high_watermark
         if isinstance(action, AppendRecords):
             self._append(data, records, response)
@@ -534,13 +540,23 @@ class Partition:
 
     # --- truncating and emptying the log ---------------------------------------------------------------------
 
+    def _must_wait_to_cut(self, offset: Offset, leader_start_offset: Offset) -> bool:
+        """Returns True if `_remove_diverged_records` needs a new checkpoint, which must not hold up the event loop."""
+        if offset == leader_start_offset and not self._must_copy_again(offset):
+            self._high_watermark = max(self._high_watermark, offset)
+            self.log.begin_to_hide_below(offset)
+        return self.log.prepare_cut(offset)
+
+    def _must_copy_again(self, offset: Offset) -> bool:
+        return not self.electable and not self.log.compaction.is_complete_below(offset)
+
     def _remove_diverged_records(self, offset: Offset, leader_start_offset: Offset) -> None:
         """Truncates the log to `offset`, or empties it if the rest cannot be trusted.
 
         An electable replica always keeps the rest, because it may be elected before it has copied the log again. That
         is safe: it only truncates records that were never committed, and its compaction has not relied on those.
         """
-        if not self.electable and not self.log.compaction.is_complete_below(offset):
+        if self._must_copy_again(offset):
             # Compaction has removed records that the leader still has, because newer ones replaced them. Those newer
             # ones would now be truncated, so the log must be copied again.
             self._start_over(leader_start_offset)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from random import Random
 from typing import Final, Protocol, TypeVar
@@ -64,6 +64,8 @@ _FLUSH_AGAIN_SECONDS: Final = 1.0
 _OFFER_LEADERSHIPS_MS: Final = 10_000
 """How often a leader that cannot start because its disk is full offers the leadership to other brokers."""
 _RETRY_MS: Final = 5_000
+_NAME_WAIT_SECONDS: Final = 0.5
+"""How long new metadata waits for replicas whose names are in use. On a slower disk, they are created later."""
 """How long to wait before retrying a replica whose log could not be created or emptied."""
 
 
@@ -142,7 +144,9 @@ class Partitions:
         self._replicas_to_retry: dict[TopicIdPartition, int] = {}
         self.flushes_before_acks = False  # some topic has set flush.messages
         # Followers that are flushing, and fetch again afterwards.
-        self._flushes: dict[Partition, asyncio.Task[None]] = {}
+        self._flushes: dict[Partition, asyncio.Task[None]] = {}  # followers that wait for the disk before they fetch
+        self._name_wait: asyncio.Task[None] | None = None
+        self._waiting_for_names: dict[TopicIdPartition, None] = {}
         self._fetchers_renewed = 0
         self._changes = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
@@ -231,6 +235,8 @@ class Partitions:
     async def shutdown(self) -> None:
         """Stops leading and following, and answers every waiting request."""
         tasks = [*self._tasks, *self._flushes.values()]
+        if self._name_wait is not None:
+            tasks.append(self._name_wait)
         await end_tasks(*tasks)
         await self._move_checks.shutdown()
         await self.log_reads.shutdown()
@@ -284,19 +290,30 @@ class Partitions:
         The leader counts every record that a follower reports as replicated, and flush.messages requires such records
         to be on the disk. So this follower reports nothing, on any stream, until the flush is done.
         """
+        self._fetch_after(partition, partial(self._flush, partition))
+
+    def checkpoint_first(self, partition: Partition) -> None:
+        self._fetch_after(partition, partition.log.checkpoint)
+
+    def _fetch_after(self, partition: Partition, disk_work: Callable[[], Awaitable[None]]) -> None:
         self._fetchers.unfollow(partition)
         if partition not in self._flushes:
-            flush = self._flush(partition, self._fetchers_renewed)
-            self._flushes[partition] = start_log_task(partition.log, flush, name="flush-first")
+            work = self._wait_and_fetch(partition, disk_work, self._fetchers_renewed)
+            self._flushes[partition] = start_log_task(partition.log, work, name="flush-first")
 
-    async def _flush(self, partition: Partition, renewed: int) -> None:
-        """Flushes a follower's log, and then lets it fetch again.
+    async def _flush(self, partition: Partition) -> None:
+        if await self._flush_must_be_repeated(partition):
+            await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
 
-        `renewed` is the value of `_fetchers_renewed` at the time when the flush was requested.
+    async def _wait_and_fetch(
+        self, partition: Partition, disk_work: Callable[[], Awaitable[None]], renewed: int
+    ) -> None:
+        """Does the work on a follower's disk, and then lets it fetch again.
+
+        `renewed` is the value of `_fetchers_renewed` at the time when the work was requested.
         """
         try:
-            if await self._flush_must_be_repeated(partition):
-                await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
+            await disk_work()
         finally:
             del self._flushes[partition]
         if partition.may_fetch and not partition.log.closed:
@@ -479,6 +496,8 @@ class Partitions:
             await self._connect_replicas()
             self.lost_leaders.look_again()
             self.leaderless.flush()
+        if self._name_wait is not None and local.to_lead:  # a client that has created the topic will use it at once
+            await asyncio.wait([self._name_wait], timeout=_NAME_WAIT_SECONDS)
 
     async def _connect_replicas(self) -> None:
         """Starts fetchers for new leaders, and answers the followers that asked before this broker led."""
@@ -568,6 +587,9 @@ class Partitions:
         is_described = True
         try:
             partition = self._partition_for(local)
+            if partition is None:
+                is_described = False
+                return
             self._move_checks.applied(partition, local.partition)
             self._missing_records.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
@@ -639,8 +661,26 @@ class Partitions:
     def _try_later(self, topic_id_partition: TopicIdPartition) -> None:
         self._replicas_to_retry[topic_id_partition] = self.clock.monotonic_ms() + _RETRY_MS
 
-    def _partition_for(self, local: LocalPartition) -> Partition:
-        """Returns the replica, which is created if needed.
+    def _try_when_name_is_free(self, key: TopicIdPartition) -> None:
+        self._try_later(key)
+        self._waiting_for_names[key] = None
+        if self._name_wait is None:
+            self._name_wait = start_task(self._wait_for_names(), name="replica-name-wait")
+
+    async def _wait_for_names(self) -> None:
+        """Creates the replicas that have the names of removed logs, once the checkpoints have forgotten those."""
+        try:
+            while self._waiting_for_names:
+                keys, self._waiting_for_names = self._waiting_for_names, {}
+                await self._log_dirs.checkpoint()
+                now_ms = self.clock.monotonic_ms()
+                self._replicas_to_retry.update((key, now_ms) for key in keys if key in self._replicas_to_retry)
+                await self._retry_replicas(now_ms)
+        finally:
+            self._name_wait = None
+
+    def _partition_for(self, local: LocalPartition) -> Partition | None:
+        """Returns the replica, which is created if needed. Returns None if that must wait for a checkpoint.
 
         :raises KafkaStorageError: its log cannot be created.
         """
@@ -657,6 +697,9 @@ class Partitions:
                 self._log_dirs.delete(earlier)
             if check_topic_id_conflict(self._log_dirs, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
+            if self._log_dirs.is_name_in_use(TopicPartition(local.topic.name, key[1])):
+                self._try_when_name_is_free(topic_id_partition)
+                return None
             log = self._log_dirs.create(local.topic.name, topic_id_partition.topic_id, key[1], log_config)
         except KafkaStorageError as error:
             is_reported = self.problems.has(local.topic.name, key[1], ProblemKind.CONFLICT)

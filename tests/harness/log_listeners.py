@@ -24,6 +24,8 @@ class FakeDirectory:
     lower_checkpoints: OnLog = _ignore
     flush_wanted: OnLog = _ignore
     log_failed: OnLog = _ignore
+    log_changed: OnLog = _ignore
+    prepare_cut: Callable[[PartitionLog, int], bool] = lambda *_: False
 
 
 @dataclass

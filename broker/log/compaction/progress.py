@@ -15,10 +15,13 @@ NO_LIMIT: Final = 2**63 - 1
 class CompactionProgress:
     """What the cleaner and replication know about the compaction of one log."""
 
-    def __init__(self, state: LogState, epochs: EpochCache, write_checkpoints: Callable[[], None]) -> None:
+    def __init__(
+        self, state: LogState, epochs: EpochCache, write_checkpoints: Callable[[], None], on_change: Callable[[], None]
+    ) -> None:
         self._state = state
         self._epochs = epochs
         self._write_checkpoints = write_checkpoints
+        self._on_change = on_change
         self._owes_checkpoint = False  # a lower `cleaned_to` could not be written yet
         self.cleaned_to = Offset(0)
         """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
@@ -28,6 +31,7 @@ class CompactionProgress:
     def advance_to(self, offset: Offset) -> None:
         """Notes that compaction has processed everything below `offset`, in this process or in an earlier one."""
         self.cleaned_to = offset
+        self._on_change()
 
     def give_up(self, reason: str) -> None:
         """Makes compaction skip this log."""
@@ -62,6 +66,7 @@ class CompactionProgress:
         """
         if offset < self.cleaned_to:
             self.cleaned_to = offset
+            self._on_change()
             self._owes_checkpoint = True
         if self._owes_checkpoint:
             self._write_checkpoints()

@@ -233,6 +233,18 @@ class LogDirs:
                     self._suspect(manager)
         raise failure
 
+    def is_name_in_use(self, name: TopicPartition) -> bool:
+        """Returns True if `create` would hold up the event loop, until the checkpoints have forgotten a removed log
+        with this name. To avoid that, wait for `checkpoint` and ask again.
+        """
+        is_free = self.logs.key_of(name) is None
+        return is_free and any(manager.checkpointer.is_name_in_use(name) for manager in self.working)
+
+    async def checkpoint(self) -> None:
+        """Returns when each working directory has tried to write its checkpoints."""
+        for manager in self.working:
+            await manager.checkpoint()
+
     def take_short_log(self, log: PartitionLog) -> ShortLog | None:
         """Returns what the start has found wrong with this log, or with the one whose place it takes.
 

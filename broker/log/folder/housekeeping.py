@@ -46,7 +46,7 @@ _FULL_DISK_PAUSE_MS: Final = 2_000
 """How often the broker tries to make space while the disk is full."""
 _NEW_LOG_DELAY_MS: Final = 100
 _WORK_MS_MAX: Final = 10
-"""How long retention works before it yields to the event loop."""
+"""How long a job works before it yields to the event loop."""
 
 
 class LogHousekeeping:
@@ -144,7 +144,6 @@ class LogHousekeeping:
             (config.retention_check_interval_ms, self.apply_retention),
             (config.retention_check_interval_ms, self._verify_checkpoints),
             (config.checkpoint_interval_ms, self._checkpoint),
-            (config.checkpoint_interval_ms, self._summarize),
             (config.checkpoint_interval_ms, self.remove_due),
         ]
         frees_space = (self.apply_retention, self.remove_due)
@@ -160,7 +159,7 @@ class LogHousekeeping:
                 pass
             self._wake.clear()
             if self._logs_changed:
-                await self._write_checkpoints()
+                await self.write_checkpoints()
             now = self._clock.monotonic_ms()
             self._flush_by_time(now)
             for index, (interval, do) in enumerate(work):
@@ -180,7 +179,7 @@ class LogHousekeeping:
             report_failure(error, name="log-housekeeping", subject=job.__name__)
 
     def _pause_ms(self) -> int:
-        by_time = [log.config.flush_ms for log in self._logs.values() if log.config.flush_ms is not None]
+        by_time = [log.config.flush_ms for log in self._logs.flushed_by_time if log.config.flush_ms is not None]
         config = self._config
         if self._disk.is_full:
             by_time.append(_FULL_DISK_PAUSE_MS)
@@ -189,7 +188,7 @@ class LogHousekeeping:
     # -- flushes
 
     def _flush_by_time(self, now_ms: int) -> None:
-        for log in self._logs.values():
+        for log in tuple(self._logs.flushed_by_time):
             interval = log.config.flush_ms
             if interval is None or log.failure is not None or log.recovery_point >= log.log_end_offset:
                 continue
@@ -228,8 +227,10 @@ class LogHousekeeping:
 
     async def _expire_producers(self) -> None:
         now = self._clock.monotonic_ms()
-        for log in self._logs.values():
+        began_ms = now
+        for log in tuple(self._logs.values()):
             log.producer_states.expire(now, self.producer_id_expiration_ms)
+            began_ms = await self._let_others_run(began_ms)
 
     async def apply_retention(self) -> int:
         """Deletes expired segments of every log, never past its high watermark, and returns how many. It also frees the
@@ -248,7 +249,7 @@ class LogHousekeeping:
         states = [self._logs[key].state for key, _ in passed if key in self._logs]
         for first in range(0, len(states), _SYNCS_AT_ONCE):
             await asyncio.to_thread(_sync_states, states[first : first + _SYNCS_AT_ONCE])
-        if passed and not await self._write_checkpoints():  # see `log_retention.py`
+        if passed and not await self.write_checkpoints():  # see `log_retention.py`
             return 0
         for key, log_start_offset in passed:
             log = self._logs.get(key)
@@ -259,7 +260,7 @@ class LogHousekeeping:
         return count
 
     async def _let_others_run(self, began_ms: int) -> int:
-        """Yields if retention has worked for long since `began_ms`. Returns when it began again."""
+        """Yields if a job has worked for long since `began_ms`. Returns when it began again."""
         if self._clock.monotonic_ms() - began_ms < _WORK_MS_MAX:
             return began_ms
         await asyncio.sleep(0)
@@ -296,18 +297,29 @@ class LogHousekeeping:
             self.remove_later(path, log.config.file_delete_delay_ms)
 
     async def _checkpoint(self) -> None:
-        logs = [log for log in self._logs.values() if are_epochs_due(log)]
+        """Does the regular work for the logs that have changed since the last round."""
+        changed = self._logs.take_untended()
+        logs = [log for log in changed if are_epochs_due(log)]
         for first in range(0, len(logs), _SYNCS_AT_ONCE):
             await asyncio.to_thread(self._sync_epochs, logs[first : first + _SYNCS_AT_ONCE])
-        await self._write_checkpoints()
-
-    async def _summarize(self) -> None:
-        """Summarizes the active segments that have grown enough; see `summaries.py`."""
+        await self.write_checkpoints()
         began_ms = self._clock.monotonic_ms()
-        for log in tuple(self._logs.values()):
-            if not self._disk.is_full and not log.is_moving:
-                log.summarize_if_due()
+        for log in changed:
+            self._tend(log)
             began_ms = await self._let_others_run(began_ms)
+
+    def _tend(self, log: PartitionLog) -> None:
+        """Summarizes the active segment if it has grown enough, and has the next round return to unfinished work."""
+        may_summarize = not self._disk.is_full and not log.is_moving
+        if may_summarize:
+            log.summarize_if_due()
+        if not may_summarize or are_epochs_due(log):
+            log.note_change()
+        self._remove_deleted_now(log)
+
+    def _remove_deleted_now(self, log: PartitionLog) -> None:
+        for path in log.take_deleted_files():
+            self.remove_later(path, 0)
 
     async def _verify_checkpoints(self) -> None:
         self._restore_claim()
@@ -320,8 +332,8 @@ class LogHousekeeping:
             except KafkaStorageError as error:  # the next round and the next flush try again
                 logger.error("epoch_checkpoint_sync_failed partition=%s error=%s", log.topic_partition, error)
 
-    async def _write_checkpoints(self) -> bool:
-        """Returns False if they could not be written, although there is space."""
+    async def write_checkpoints(self) -> bool:
+        """Writes the checkpoints. Returns False if they could not be written, although there is space."""
         self._logs_changed = False
         try:
             return await self._checkpointer.checkpoint()
@@ -339,9 +351,8 @@ class LogHousekeeping:
         """Removes files and folders that are due. Files that a truncation removed are due at once, because the log may
         need their space when it is copied again.
         """
-        for log in self._logs.values():
-            for path in log.take_deleted_files():
-                self.remove_later(path, 0)
+        for log in self._logs.untended:
+            self._remove_deleted_now(log)
         now = self._clock.monotonic_ms()
         added_by = now - _FULL_DISK_DELAY_MS if self._disk.is_full else -1
         due: list[tuple[int, int, str]] = []

@@ -128,7 +128,7 @@ class LogManager:
         self.rebuilt: Final = shared.rebuilt
         self.short_logs: dict[TopicPartition, ShortLog] = {}
         """What the start has found, until the replica of that name has been told."""
-        self.checkpointer = Checkpointer(self.logs, file_system, folder, self.rebuilt)
+        self.checkpointer = Checkpointer(self.logs, file_system, folder, self.rebuilt, clock)
         self.disk = DiskWatch(DiskGauge(config.reserved_bytes), file_system, folder, clock)
         self.set_aside_folders = SetAsideFolders(file_system, folder, clock, self.disk, config.set_aside_bytes_max)
         self._housekeeping = LogHousekeeping(
@@ -503,15 +503,24 @@ class LogManager:
         self._outvoted_ids.pop(log.topic_partition, None)
         self._housekeeping.forget(log)
         self.cleaner.forget(log)
-        self.checkpointer.files.outdate()
+        self.checkpointer.forget(log)
 
     # -- the listener of the logs (DirectoryListener)
 
     def write_checkpoints(self, log: PartitionLog) -> None:
-        self.checkpointer.write_now()
+        self.checkpointer.write_now(log)
 
     def lower_checkpoints(self, log: PartitionLog) -> None:
         self.checkpointer.lower(log)
+
+    def prepare_cut(self, log: PartitionLog, offset: Offset) -> bool:
+        return self.failure is None and self.checkpointer.prepare_cut(log, offset)
+
+    async def checkpoint(self) -> None:
+        await self._housekeeping.write_checkpoints()
+
+    def log_changed(self, log: PartitionLog) -> None:
+        self.logs.note_change(log)
 
     def flush_wanted(self, log: PartitionLog) -> None:
         self._housekeeping.flush_if_due(log)

@@ -98,12 +98,15 @@ class OffsetCheckpoints:
         self._rebuilt = rebuilt
         self._folder = folder
         self._written: dict[str, Offsets] = {}
-        self._checked: CheckpointedOffsets | None = None  # what the checked file holds; None if unknown
         self._checksums: dict[str, int] = {}  # of the files that this process has written
         self.is_checked_lost = False  # at the start, the file with the checksum was missing or damaged
         self.has_any_file = False
         self._on_disk: set[TopicPartition] = set()  # names that are in any of the files
-        self._lock = threading.Lock()  # other threads write
+        self._lock = threading.Lock()  # held while a thread uses the files, which can take seconds
+        # The event loop takes only this lock, which is never held while the disk works. It guards the next three.
+        self._versions_lock = threading.Lock()
+        self._settled: CheckpointedOffsets | None = None  # as of the last complete write; None if unknown
+        self._writing: CheckpointedOffsets | None = None
         self.generation = 0
 
     def outdate(self) -> None:
@@ -111,28 +114,42 @@ class OffsetCheckpoints:
 
         Offsets that were collected before will not be written any more.
         """
-        self.generation += 1
+        with self._versions_lock:
+            self.generation += 1
 
     def names(self, topic_partition: TopicPartition) -> bool:
-        """Returns True if a file on disk mentions a log with this name. Waits for a running write."""
-        with self._lock:
-            return topic_partition in self._on_disk
+        """Returns True if a file on disk mentions a log with this name, or will when a running write has ended."""
+        with self._versions_lock:
+            columns = () if self._writing is None else _columns(self._writing)
+            return topic_partition in self._on_disk or any(topic_partition in column for column in columns)
+
+    def hold(self, offsets: CheckpointedOffsets) -> bool:
+        """Returns True if this very object was written last, and no other is being written."""
+        with self._versions_lock:
+            return self._settled is offsets and self._writing is None
+
+    def freeze(self) -> list[CheckpointedOffsets] | None:
+        """Returns all that the files may hold from now on: the last complete write, and a running one.
+
+        Returns None if that is unknown. Offsets that were collected before this call will not be written any more.
+        """
+        with self._versions_lock:
+            self.generation += 1
+            if self._settled is None:
+                return None
+            return [self._settled] if self._writing is None else [self._settled, self._writing]
 
     def are_past(self, topic_partition: TopicPartition, recovery_point: Offset, log_start_offset: Offset) -> bool:
         """Returns True if the recovery point or the log start on disk may be larger than these.
 
-        Offsets that were collected before this call will not be written any more. Waits for a running write.
+        Offsets that were collected before this call will not be written any more. A running write counts as done.
         """
-        with self._lock:
-            self.generation += 1
-            recovery_points, log_starts = map(self._written.get, (RECOVERY_POINT_CHECKPOINT, LOG_START_CHECKPOINT))
-            return (
-                self._checked is None
-                or recovery_points is None
-                or log_starts is None
-                or recovery_points.get(topic_partition, 0) > recovery_point
-                or log_starts.get(topic_partition, 0) > log_start_offset
-            )
+        versions = self.freeze()
+        return versions is None or any(
+            offsets.recovery_points.get(topic_partition, 0) > recovery_point
+            or offsets.log_starts.get(topic_partition, 0) > log_start_offset
+            for offsets in versions
+        )
 
     def read(self, *, clean: bool) -> CheckpointedOffsets:
         """Reads the files. After a `clean` stop they must agree.
@@ -193,7 +210,8 @@ class OffsetCheckpoints:
                 self._rebuilt.note(None, f"{path} is damaged or missing", "memory")
                 del self._checksums[name]
                 self._written.pop(name, None)
-                self._checked = None
+                with self._versions_lock:
+                    self._settled = None
 
     def forget_cleaned(self) -> None:
         """Removes the compaction checkpoint, which needs no disk space.
@@ -211,17 +229,25 @@ class OffsetCheckpoints:
         :raises OSError: the disk failed.
         """
         with self._lock:
-            if generation != self.generation:
-                return False
-            self._write(offsets)
+            with self._versions_lock:
+                if generation != self.generation:
+                    return False
+                self._writing = offsets
+            settled = None
+            try:
+                self._write(offsets)
+                settled = offsets
+            finally:
+                with self._versions_lock:
+                    self._settled = settled
+                    self._writing = None
             return True
 
     def _write(self, offsets: CheckpointedOffsets) -> None:
         changed: dict[str, Offsets] = {}
-        files = (offsets.log_starts, offsets.recovery_points, offsets.high_watermarks, offsets.cleaned)
+        files = _columns(offsets)
         self._on_disk.update(*files)
-        is_checked = self._checked == offsets
-        self._checked = None  # unknown until the folder is synced
+        is_checked = self._settled == offsets
         for name, values in zip(_KAFKAS_FILES, files, strict=True):
             if self._written.get(name) != values:
                 self._written.pop(name, None)
@@ -237,10 +263,14 @@ class OffsetCheckpoints:
         if changed or not is_checked:
             self._file_system.sync_folder(self._folder)
             self._written.update(changed)
-        self._checked = offsets
         self._on_disk = {name for values in files for name in values}
 
     def _replace(self, name: str, content: bytes) -> None:
         self._checksums.pop(name, None)
         write_file_atomically(self._file_system, f"{self._folder}/{name}", content)
         self._checksums[name] = crc32c(content)
+
+
+def _columns(offsets: CheckpointedOffsets) -> tuple[Offsets, Offsets, Offsets, Offsets]:
+    """Returns the content of Kafka's files, in their order."""
+    return offsets.log_starts, offsets.recovery_points, offsets.high_watermarks, offsets.cleaned

@@ -154,6 +154,10 @@ class Broker:
     def flush_first(self, *_: object) -> None:
         """Does nothing: `flush` steps come anyway."""
 
+    def checkpoint_first(self, partition: Partition) -> None:
+        """Writes the checkpoints. The follower's next fetch gets the same answer."""
+        run_in_line(partition.log.checkpoint())
+
     def damage_found(self, *_: object) -> None:
         """Does nothing: this world has no repairs."""
 
