@@ -45,6 +45,8 @@ _SUMMARIES_PER_DISTANCE: Final = 40
 time that it needs to open a log."""
 _SUMMARY_WEIGHT: Final = 100
 """Like `_WEIGHT`, for the distance between two summaries."""
+_NEAREST_BYTES: Final = 256 << 10
+"""A start that skips a segment's batches writes no extra snapshot closer to its end than this."""
 _STEP_BYTES: Final = 2 << 20
 _WITHIN_MAX: Final = 16
 """The most extra snapshots in the active segment. A roll has to rename them all while an append waits."""
@@ -238,12 +240,14 @@ class ProducerSnapshots:
         on_abort: Callable[[int, AbortMarker], None],
         on_damage: Callable[[DamagedRange, int], None],
         checked: Container[int] = (),
+        without_producers: Container[int] = (),
     ) -> ProducerStates:
         """Returns the producer state at the log end, from the latest snapshot up to `trusted` and the headers after
         it. Calls `on_abort` with each aborted transaction that ended there, and the base offset of its segment.
         Calls `on_damage` with each range that it has to skip, and the offset where the replay has begun.
 
-        The batches are checked, except in the segments whose base offsets are in `checked`.
+        The batches are checked, except in the segments whose base offsets are in `checked`. Those in
+        `without_producers` are not read at all.
         """
         first = segments.base_offset
         states = self.load_latest(first, min(max(trusted, first), end_offset))
@@ -254,6 +258,11 @@ class ProducerSnapshots:
         for segment in segments.from_offset(begin):
             start = segment.position_before(expected)
             end = end_offset if segment is segments.active else segments.end_of(segment)
+            if segment.base_offset in without_producers and expected >= segment.base_offset:
+                if segment is segments.active:
+                    self._write_unchanged(states, segment)
+                expected = end
+                continue
             # If earlier segments had to be read, write a snapshot at once, so that they are not read again.
             self.due_in = _DISTANCE_BYTES if expected == begin else 0
             is_checked = segment.base_offset in checked
@@ -278,6 +287,17 @@ class ProducerSnapshots:
             states.batch_missing()
         states.advance_to(end_offset)
         return states
+
+    def _write_unchanged(self, states: ProducerStates, segment: Segment) -> None:
+        """Writes extra snapshots within a segment that changes no producer, each half as far from its end."""
+        distance = segment.size // 2
+        while distance >= _NEAREST_BYTES:
+            last_offsets = segment.indexed(segment.size - distance, distance // 2).values()
+            end_offset = next(iter(last_offsets), -1) + 1
+            if end_offset > states.end_offset:
+                states.advance_to(end_offset)
+                self.write_within(states, segment.base_offset)
+            distance //= 2
 
     def aborts_in(self, segments: SegmentList, base_offset: int) -> Iterator[AbortMarker]:
         """Finds the aborted transactions whose markers lie in the segment that begins at `base_offset`, in its batches

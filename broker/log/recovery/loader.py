@@ -592,9 +592,10 @@ class LogLoader:
         """Returns the state of the producers, and the offset from which damage has kept batches from it."""
         trusted = end if self._unsynced_from is None else self._unsynced_from
         if not ranges:
+            unconcerned = {base for base, scanned in self._scanned.items() if not scanned.concerns_producers}
             with suppress(DamagedBatchError):  # in a segment that was taken on trust, and whose snapshot is gone
                 states = self._snapshots.state_at(
-                    rows, end, trusted, self._aborted.add, self._stop_replay, self._scanned
+                    rows, end, trusted, self._aborted.add, self._stop_replay, self._scanned, unconcerned
                 )
                 return states, None
         states = self._snapshots.load_latest(rows.base_offset, min(max(trusted, rows.base_offset), end))

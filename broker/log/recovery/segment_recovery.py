@@ -34,6 +34,7 @@ class ScannedSegment:
 
     end_offset: int  # of its last intact batch
     has_trusted_front: bool = False  # its first batches were not read
+    concerns_producers: bool = False  # a batch that was read has a producer, or compaction may have removed one
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
     damaged_runs: list[EpochRun] = field(default_factory=list)  # one for each header that is left in the ranges
@@ -123,7 +124,8 @@ class SegmentRecovery:
             parts = scan.run()
         else:
             summary = front.summary
-            scanned = ScannedSegment(summary.end_offset, True, runs_of(summary.epochs, summary.end_offset))
+            scanned = ScannedSegment(summary.end_offset, has_trusted_front=True)
+            scanned.runs += runs_of(summary.epochs, summary.end_offset)
             states = self._states = front.states
             self._has_missed = False
             parts = scan.run(summary.size, summary.end_offset)
@@ -148,6 +150,7 @@ class SegmentRecovery:
             scanned.end_offset = last_offset + 1
             run.add_batches(1, scanned.end_offset)
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
+            scanned.concerns_producers |= header.producer_id >= 0 or self._gaps or lacks_records(header)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:
                 states = self._states_before(segment) if states is None else states
                 if (aborted := replay_batch(states, scan.read, position, header)) is not None:
@@ -156,6 +159,7 @@ class SegmentRecovery:
             plain = scan.skim(position + header.size_bytes, scanned.end_offset, run.epoch, run_limit, segment.note)
             if plain.batch_count:
                 scanned.end_offset = plain.end_offset
+                scanned.concerns_producers |= plain.has_producers
                 run.add_batches(plain.batch_count, plain.end_offset)
                 parts = scan.run(plain.end_position, plain.end_offset)
         segment.file_ends_at(size)  # `note` moves it

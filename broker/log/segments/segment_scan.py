@@ -43,8 +43,8 @@ _BAD_SECTORS_MAX: Final = 256
 """After this many, the rest of the file counts as unreadable. A disk may take seconds to give up on each."""
 _CRC_START: Final = 21
 _MAGIC_AT: Final = 16
-_PLAIN_HEADER: Final = struct.Struct(">qiibIhi8xq14xi")
-"""A header without its base timestamp and its producer."""
+_PLAIN_HEADER: Final = struct.Struct(">qiibIhi8xqq6xi")
+"""A header without its base timestamp, its producer's epoch and its sequence."""
 _DAMAGE_ERRORS: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO))
 
 
@@ -77,6 +77,7 @@ class PlainBatches(NamedTuple):
     batch_count: int
     end_position: int
     end_offset: int
+    has_producers: bool = False
 
 
 def is_damage(error: OSError) -> bool:
@@ -153,9 +154,9 @@ class SegmentScan:
         """Checks ordinary batches as `run` does, but several times as fast, from the one at `position` on.
 
         They must begin at `offset`, follow each other without a gap, end by `offset_limit`, have this leader epoch,
-        belong to no transaction, and lie in the part of the file that was read last. It stops before the first batch
-        that is different in any way, and leaves that to `run`. `note` is called with the position, the size, the last
-        offset and the largest timestamp of each batch.
+        have all their records, belong to no transaction, and lie in the part of the file that was read last. It stops
+        before the first batch that is different in any way, and leaves that to `run`. `note` is called with the
+        position, the size, the last offset and the largest timestamp of each batch.
         """
         data = self._data
         data_position = self._data_position
@@ -166,14 +167,15 @@ class SegmentScan:
         data_size = len(data)
         unpack = _PLAIN_HEADER.unpack_from
         count = 0
+        has_producers = False
         while at + HEADER_SIZE <= data_size:
-            base_offset, length, batch_epoch, magic, crc, attributes, delta, timestamp, records = unpack(data, at)
+            base, length, batch_epoch, magic, crc, attributes, delta, timestamp, producer_id, records = unpack(data, at)
             size = length + LENGTH_OVERHEAD
             end = at + size
-            last_offset = base_offset + delta
-            if base_offset != offset or batch_epoch != epoch or not offset <= last_offset < offset_limit:
+            last_offset = base + delta
+            if base != offset or batch_epoch != epoch or not offset <= last_offset < offset_limit:
                 break
-            if magic != MAGIC_V2 or attributes & TRANSACTIONAL_FLAG or not records:
+            if magic != MAGIC_V2 or attributes & TRANSACTIONAL_FLAG or records != delta + 1:
                 break
             if size < HEADER_SIZE or end > data_size or crc32c(data[at + _CRC_START : end]) != crc:
                 break
@@ -181,7 +183,9 @@ class SegmentScan:
             at = end
             offset = last_offset + 1
             count += 1
-        return PlainBatches(count, data_position + at, offset)
+            if producer_id >= 0:
+                has_producers = True
+        return PlainBatches(count, data_position + at, offset, has_producers)
 
     def read(self, position: int, size: int) -> bytes:
         """Returns bytes of the file, with zeros for unreadable sectors; fewer if it ends early."""

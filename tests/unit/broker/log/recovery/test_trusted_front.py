@@ -285,3 +285,27 @@ def test_a_summary_that_cannot_be_written_costs_only_time(suffix: str, error: in
     expected = described(log)
     assert log.failure is None
     assert described(killed(disk)) == expected
+
+
+def test_a_start_that_finds_no_producer_still_keeps_later_truncations_short() -> None:
+    disk = CountingDisk()
+    log = new_log(disk, CONFIG)
+    for _ in range(400):
+        append(log, bytes(5_000))
+    disk.crash()
+    log = reopened(disk, CONFIG)
+    snapshots = sorted(int(path[-29:-9]) for path in disk.files if path.endswith(".snapshot"))
+    assert [round(offset, -1) for offset in snapshots] == [200, 300, 400]
+    log.truncate_to(Offset(350))
+    assert log.producer_states.encode() == new_log(FakeFileSystem()).producer_states.encode()
+
+
+@pytest.mark.parametrize("position", [0, 1, 7, 39])
+def test_a_start_finds_the_only_batch_that_has_a_producer(position: int) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk, CONFIG)
+    for number in range(40):
+        append(log, **({"producer_id": 5, "base_sequence": 0} if number == position else {}))  # type: ignore[arg-type]
+    expected = described(log)
+    disk.crash()
+    assert described(reopened(disk, CONFIG)) == expected
