@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.log.folder.checkpointer import Checkpointer
+from klamm.broker.log.folder.offset_checkpoints import OffsetCheckpoints
 from klamm.broker.log.log_state import LogState
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.recovery import loader
@@ -113,5 +115,20 @@ MUTANTS: Final = (
         "If they are aborted later in that segment, consumers with read_committed get their records.",
         (40, "T3", "T18"),
         (rewrite(SegmentRecovery, "recover", ("= front.states", "= ProducerStates(summary.end_offset)")),),
+    ),
+    Mutant(
+        "running_checkpoint_ignored",
+        "Before a truncation, a log looks only at the last complete checkpoint, and not at one that is being written.",
+        "Rule 18: a recovery point from before the truncation reaches the disk after it.",
+        (18,),
+        (rewrite(OffsetCheckpoints, "freeze", ("if self._writing is None else", "if True else")),),
+        prefer=("power",),
+    ),
+    Mutant(
+        "checkpoint_misses_commits",
+        "The checkpointer does not return to a log whose high watermark was below its end.",
+        "Rule 40: a start cannot tell that committed records are missing.",
+        (18, 40),
+        (rewrite(Checkpointer, "_note", ("if high_watermark < log.log_end_offset:", "if False:")),),
     ),
 )

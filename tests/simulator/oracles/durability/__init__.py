@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from klamm.broker.log.folder.checkpointer import Checkpointer
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.epoch_recovery import EpochRun
 from klamm.broker.log.recovery.loader import LogLoader
@@ -67,6 +68,7 @@ class DurabilityOracle:
         hooks.after(PartitionLog, "append_as_leader", self._appended)
         hooks.after(ReplicaGuard, "was_set_aside", self._set_aside)
         hooks.around(LogLoader, "_restamp", self._restamp)
+        hooks.around(Checkpointer, "_write_noted", self._checkpoint_begins)
         hooks.after(Journal, "__init__", self._journal_opened)
 
     def step(self, *, is_thorough: bool) -> None:
@@ -153,6 +155,21 @@ class DurabilityOracle:
             if name in (None, known_as):
                 self._oracles.decay.add((node.broker_id, key))
                 self._oracles.compactions.forget(node.broker_id, key)
+
+    def _checkpoint_begins(self, write: Callable[..., Any], checkpointer: Checkpointer) -> Any:
+        """The checkpointer visits only logs that have reported a change, so no change may go unreported."""
+        noted = checkpointer._noted.offsets(checkpointer._logs.noted_high_watermarks)
+        actual = checkpointer.offsets()
+        for key, log in checkpointer._logs.items():
+            name = log.topic_partition
+            columns = ("recovery_points", "log_starts", "cleaned", "facts")
+            stale = [each for each in columns if getattr(noted, each).get(name) != getattr(actual, each).get(name)]
+            high_watermark = checkpointer._logs.high_watermark(key)
+            if noted.high_watermarks.get(name) != high_watermark and log not in checkpointer._uncommitted:
+                stale.append("high_watermarks")
+            if stale and log not in checkpointer._cuts:
+                self._oracles.findings.report(18, f"the checkpoint of {name} has missed a change of its {stale}")
+        return write(checkpointer)
 
     def _restamp(self, restamp: Callable[..., None], loader: LogLoader, run: EpochRun) -> None:
         """An old epoch checkpoint that lacks only the epoch of the last batch leaves the same bytes as a flipped bit in
