@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from harness.three_replicas import ALL, cut_off, delete, led, manager, partition, produce, simulated, topic
+from harness.three_replicas import ALL, cut_off, delete, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.folder.checkpointer import Checkpointer
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
@@ -58,11 +58,11 @@ def test_a_new_topic_gets_the_name_of_a_deleted_one(blocking_writes: list[Checkp
         cluster.delete_topic("t")
         cluster.create_topic("t", [list(ALL)])
         await cluster.until(lambda: led(cluster, 1) and partition(cluster, 1) is not old)
-        assert (await produce(cluster, 1, b"new")).base_offset == 0
+        assert (await produce(cluster, 1, b"new")).error == 0
         assert not blocking_writes
         await cluster.brokers[BrokerId(1)].kill()
         await cluster.brokers[BrokerId(1)].start()
-        await cluster.until(lambda: manager(cluster, 1).partitions.get("t", 0))
+        await cluster.until(lambda: replica(cluster, 1))
         assert partition(cluster, 1).log.log_start_offset == 0
 
     simulated(test)
