@@ -265,8 +265,8 @@ MUTANTS: Final = (
         (
             rewrite(
                 Partition,
-                "_remove_diverged_records",
-                ("not self.electable and not self.log.compaction.is_complete_below(offset):", "False:"),
+                "_must_copy_again",
+                ("not self.electable and not self.log.compaction.is_complete_below(offset)", "False"),
             ),
         ),
         prefer=("unclean",),
