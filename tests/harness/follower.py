@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from harness.inline_conflicts import InlineConflicts
-from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk
+from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, run_in_line
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.problems import ReplicaProblems
 from klamm.cluster.partition import PartitionImage
@@ -21,6 +21,7 @@ def follower_of(disk: CleanedDisk, epoch: int, *, is_unclean: bool = False) -> P
     host = cast(Any, SimpleNamespace(broker_id=BrokerId(1), clock=disk.clock))
     host.problems, host.conflicts = ReplicaProblems(1, disk.clock), InlineConflicts()
     host.damage_found = lambda _: None
+    host.checkpoint_first = lambda partition: run_in_line(partition.log.checkpoint())
     partition = Partition(
         host,
         topic="topic",

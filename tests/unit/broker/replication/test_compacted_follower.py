@@ -13,14 +13,14 @@ from harness.leader_session import Host
 from klamm.broker.replication.fetch import _divergence
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionFetch
-from klamm.broker.replication.rules.follower import SetAsideFirst
+from klamm.broker.replication.rules.follower import Discard, SetAsideFirst
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.partition import PartitionImage
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset
-from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse
+from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse, ReplicaPartitionData
 
 
 @pytest.mark.mutant("log_cut_below_what_was_cleaned")
@@ -44,7 +44,7 @@ def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart:
     partition = follower_of(disk, 1, is_unclean=True)
     diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared))
     assert partition.apply_leader_response(diverging) == SetAsideFirst(Offset(0), disk.log.log_end_offset, True)
-    partition.apply_leader_response(diverging)
+    cut_after_checkpoint(partition, diverging)
     for _ in range(20):
         end = leader.log.log_end_offset
         if disk.log.log_end_offset == end:
@@ -68,7 +68,7 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     assert cut >= cleaned_to
     diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut))
     assert partition.apply_leader_response(diverging) == SetAsideFirst(cut, disk.log.log_end_offset, True)
-    partition.apply_leader_response(diverging)
+    cut_after_checkpoint(partition, diverging)
     assert records(disk.log) == [record for record in before if record.offset < cut]
 
 
@@ -94,7 +94,7 @@ def test_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_rest() -> 
     assert not partition.follow(image(leader=2, isr=(2, 3, 1), epoch=0))
     assert partition.follow(image(leader=3, isr=(3, 1), epoch=1))
     cut = EpochEndOffset(epoch=0, end_offset=61)
-    partition.apply_leader_response(response(partition, diverging_epoch=cut, high_watermark=committed))
+    cut_after_checkpoint(partition, response(partition, diverging_epoch=cut, high_watermark=committed))
     assert (disk.log.log_end_offset, partition.high_watermark) == (61, 60)
     assert records(disk.log) == [record for record in copied if record.offset < 61]
 
@@ -340,4 +340,11 @@ def copy(
         meanwhile()
         if bytes_max is not None and follower.log.size_bytes >= bytes_max:
             return
-        answering.receive(asking.request(BrokerEpoch(1), received.ask, received.credit_bytes))
+        ask = received.ask or [follower.key]  # it also asks again after it has waited for a checkpoint
+        answering.receive(asking.request(BrokerEpoch(1), ask, received.credit_bytes))
+
+
+def cut_after_checkpoint(partition: Partition, diverging: ReplicaPartitionData) -> None:
+    """Gives a follower the same answer twice, because it first waits for a checkpoint."""
+    assert partition.apply_leader_response(diverging) == Discard()
+    partition.apply_leader_response(diverging)
