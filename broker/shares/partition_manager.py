@@ -6,12 +6,14 @@ when they are first needed, because most clusters have no share group.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import asyncio
+from collections import OrderedDict
+from collections.abc import Collection, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import TopicIdPartition
+from ...proto.identifiers import TopicId, TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ...transport.budget import Budget
 
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 PARTITIONS_MAX: Final = 100_000
 """The limit for share partitions in memory, because clients can invent any number of groups."""
+_SLICE_MS: Final = 5
 _NOT_LOADED: Final = "The partition's leader writes them when a member of the group next reads it"
 
 
@@ -39,6 +42,10 @@ class SharePartitionManager:
         self.places: Final[Budget[object]] = Budget("share_partitions", PARTITIONS_MAX, factor=9)
         self._members: dict[tuple[str, str], ShareMember] = {}
         self._led: dict[tuple[str, TopicIdPartition], LedPartition] = {}
+        self._led_by_topic: dict[TopicId, dict[LedPartition, None]] = {}
+        self._image: MetadataImage | None = None  # the last one that was applied
+        self._to_refresh: OrderedDict[LedPartition, None] = OrderedDict()
+        self._to_retry: OrderedDict[ShareMember, None] = OrderedDict()
         self._is_stopped = False
 
     @property
@@ -106,12 +113,47 @@ class SharePartitionManager:
             led.state.drop(ErrorCode.INVALID_RECORD_STATE)
             led.changed()
 
-    def metadata_applied(self, _: MetadataImage) -> None:
-        """Refreshes all partitions and members, because leaders and settings may have changed."""
-        for led in tuple(self._led.values()):
-            led.refresh()
-        for member in tuple(self._members.values()):
-            member.retry()
+    def metadata_applied(self, image: MetadataImage) -> None:
+        """Refreshes the partitions and members of the topics that have changed."""
+        old, self._image = self._image, image
+        if old is None or _concerns_all(old, image):
+            self.refresh_all()
+        elif old.topics is not image.topics and (self._led or self._members):
+            changed = _changed_topics(old, image)
+            self._refresh(
+                [led for topic_id in changed for led in self._led_by_topic.get(topic_id, {})],
+                [member for member in self._members.values() if member.reads_any(changed)],
+            )
+
+    def refresh_all(self) -> None:
+        """Makes all partitions and members follow the current leaders and settings."""
+        self._refresh(self._led.values(), self._members.values())
+
+    def _refresh(self, partitions: Iterable[LedPartition], members: Iterable[ShareMember]) -> None:
+        is_scheduled = bool(self._to_refresh or self._to_retry)
+        self._to_refresh.update(dict.fromkeys(partitions))
+        self._to_retry.update(dict.fromkeys(members))
+        if not is_scheduled:
+            self._refresh_some()
+
+    def _refresh_some(self) -> None:
+        """Works for one time slice, and leaves the rest to the next iteration of the event loop.
+
+        A partition that is used before its turn is refreshed then.
+        """
+        clock = self.context.clock
+        began_ms = clock.monotonic_ms()
+        while self._to_refresh or self._to_retry:
+            if clock.monotonic_ms() - began_ms >= _SLICE_MS:
+                asyncio.get_running_loop().call_soon(self._refresh_some)
+                return
+            if self._to_refresh:
+                led, _ = self._to_refresh.popitem(last=False)
+                led.refresh()
+            else:
+                member, _ = self._to_retry.popitem(last=False)
+                if not member.is_closed:
+                    member.retry()
 
     def end_waits(self) -> None:
         """Answers all waiting members."""
@@ -156,10 +198,15 @@ class SharePartitionManager:
         led = self._led[group_id, name] = LedPartition(
             self.context, group_id, leading[0], leading[1], self._partition_closed, self._report_problems
         )
+        self._led_by_topic.setdefault(name.topic_id, {})[led] = None
         return led
 
     def _partition_closed(self, led: LedPartition) -> None:
         del self._led[led.group_id, led.name]
+        of_topic = self._led_by_topic[led.name.topic_id]
+        del of_topic[led]
+        if not of_topic:
+            del self._led_by_topic[led.name.topic_id]
         self.places.release((led.group_id, led.name))
 
     def _member_closed(self, member: ShareMember) -> None:
@@ -173,7 +220,7 @@ class SharePartitionManager:
         """
         problems = self.context.replicas.partitions.problems
         name = partition.topic_id_partition
-        here = [led for led in self._led.values() if led.name == name]
+        here = [led for led in self._led_by_topic.get(name.topic_id, {}) if led.name == name]
         for kind, what, reasons in (
             (ProblemKind.DEAD_LETTERS_WAIT, "dead letters", {led.group_id: led.dead_letter_problem for led in here}),
             (ProblemKind.DELAYED_RECORDS_WAIT, "released jobs", {led.group_id: led.postponer.problem for led in here}),
@@ -184,3 +231,15 @@ class SharePartitionManager:
                 problems.report(partition.topic, name.partition, kind, f"{who} wait. {reasons[stuck[0]]}.")
             else:
                 problems.clear(partition.topic, name.partition, kind)
+
+
+def _concerns_all(old: MetadataImage, new: MetadataImage) -> bool:
+    """Returns True if settings, ACLs or brokers have changed. A share partition may depend on any of them."""
+    return old.configs is not new.configs or old.access_rules is not new.access_rules or old.brokers is not new.brokers
+
+
+def _changed_topics(old: MetadataImage, new: MetadataImage) -> dict[TopicId, None]:
+    """Returns the topics that were created or deleted, or in which a partition has changed."""
+    before = [topic.topic_id for name, topic in old.topics.items() if new.topics.get(name) is not topic]
+    after = [topic.topic_id for name, topic in new.topics.items() if old.topics.get(name) is not topic]
+    return dict.fromkeys(before + after)

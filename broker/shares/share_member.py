@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import TopicIdPartition
+from ...proto.identifiers import TopicId, TopicIdPartition
 from ..bucket.downloading import BROKER
 from .delivery import Acknowledgement, AcknowledgeType, Acquisition, Claim, FetchLimits
 from .fetch_builder import ShareFetchBuilder
@@ -65,6 +65,7 @@ class ShareMember:
         self._leadership_error = leadership_error
         self._unregister = unregister
         self._wanted: dict[TopicIdPartition, None] = {}
+        self._topic_ids: set[TopicId] | None = None  # collected on first use after `_wanted` has gained partitions
         # This includes partitions from which the member no longer fetches, but in which it still holds records.
         self._attached: dict[TopicIdPartition, LedPartition] = {}
         # Claims that arrived before this broker became the leader, each with the leader epoch that it waits for.
@@ -141,6 +142,8 @@ class ShareMember:
         """
         if self.is_closed:
             return
+        if added:
+            self._topic_ids = None
         self._wanted.update(dict.fromkeys(added))
         for name in removed:
             self._wanted.pop(name, None)
@@ -196,6 +199,7 @@ class ShareMember:
         self.end_wait()
         await self._attach_in_steps([name for name in partitions if name not in self._wanted])
         self._wanted = {} if self.is_closed else dict.fromkeys(partitions)
+        self._topic_ids = None
         for name in [name for name in self._attached if name not in self._wanted]:
             core = self._attached[name].state.core
             if core is None or not core.held_ranges(self.member_id):
@@ -260,6 +264,12 @@ class ShareMember:
             self._line_up()
         else:
             self._finish(wait, acquisitions)
+
+    def reads_any(self, topic_ids: Collection[TopicId]) -> bool:
+        """Returns True if a change of one of these topics may end the member's wait, or let it pass on claims."""
+        if self._topic_ids is None:
+            self._topic_ids = {name.topic_id for name in self._wanted}
+        return bool(self._early_claims) or any(topic_id in topic_ids for topic_id in self._topic_ids)
 
     def end_wait(self) -> None:
         """Ends the wait without records."""

@@ -141,7 +141,7 @@ class ShareLeader:
 
     def configure(self, **settings: Any) -> None:
         self.settings = replace(self.settings, **settings)
-        self.share_manager.metadata_applied(self.broker.cluster.image)
+        self.share_manager.refresh_all()
 
     async def replay(self) -> None:
         await self.broker.replay()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -17,6 +18,7 @@ from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, Claim, FetchLimits, Progress
 from klamm.broker.shares.leased_state import STORED_TIMEOUT_MS
+from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
 from klamm.broker.shares.stored_state import LEASE_MS, Snapshot
@@ -509,7 +511,7 @@ async def test_a_claim_that_arrives_before_its_leader_epoch_is_granted_when_that
     it.member("worker").claim(it.partition(), next_epoch, [Claim(0, partition.leader_epoch, 1)])
 
     replica(it).lead(replace(partition, leader_epoch=next_epoch), it.monotonic_ms())
-    it.share_manager.metadata_applied(it.broker.cluster.image)
+    it.share_manager.refresh_all()
     assert await ranges(take(it.member("other"))) == [(1, 1, 1)]
 
 
@@ -559,3 +561,37 @@ async def test_the_partitions_of_one_user_leave_room_for_another(it: ShareLeader
     assert places.held_by("modest") == 1
     await it.share_manager.shutdown()
     assert places.held_by("modest") == 0
+
+
+@pytest.mark.interpreted
+@with_share_leader()
+async def test_a_change_of_one_topic_visits_only_its_share_partitions_and_members(it: ShareLeader) -> None:
+    await it.broker.create_topic("u", [1])
+    await it.replay()
+    of_t = take(it.member("of-t"))
+    of_u = take(it.member("of-u", it.partition(0, "u")))
+    await waits(of_t, of_u)
+
+    with patch.object(LedPartition, "refresh", autospec=True, side_effect=LedPartition.refresh) as refresh:
+        it.broker.cluster.run(delete_topics={"topics": [{"name": "u"}]})
+        await it.replay()
+
+    assert {call.args[0].partition.topic for call in refresh.call_args_list} == {"u"}
+    assert await errors(of_u) == [ErrorCode.UNKNOWN_TOPIC_ID]
+    await it.fill(1)
+    assert await ranges(of_t) == [(0, 0, 1)]
+
+
+@with_share_leader()
+async def test_new_settings_reach_all_share_partitions_in_several_time_slices(it: ShareLeader) -> None:
+    taking = take(it.member("worker", it.partition(0), it.partition(1)))
+    await waits(taking)
+    ticks = itertools.count(it.monotonic_ms(), 3)
+
+    with patch.object(it, "monotonic_ms", lambda: next(ticks)):
+        it.configure(share_delivery_count_limit=9)
+    assert sorted(led.settings.share_delivery_count_limit for led in it.share_manager.partitions) == [5, 9]
+
+    await waits(taking)
+    assert [led.settings.share_delivery_count_limit for led in it.share_manager.partitions] == [9, 9]
+    taking.cancel()
