@@ -23,7 +23,7 @@ from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicId
 from ..coordination.metadata_refresh import MetadataRefresh
-from .group import Group, RemovesMembers
+from .group import Group
 from .group_request import OffsetCommitRequest, OffsetToCommit
 
 logger = logging.getLogger(__name__)
@@ -92,12 +92,7 @@ class CommitTopics:
             self._deletions[topic.name] = deletions[-_DELETIONS_PER_NAME_MAX:]
         for name in list(self._deletions)[:-DELETIONS_MAX]:
             del self._deletions[name]
-        members = [
-            (group.group_id, member.member_id)
-            for group in groups
-            if group.member_count and isinstance(group, RemovesMembers)
-            for member in group.member_timeouts(now_ms)
-        ]
+        members = [(group.group_id, member_id) for group in groups for member_id in group.member_ids]
         self._member_since = {member: self._member_since.get(member, number) for member in members}
 
     def refusals(self, request: OffsetCommitRequest) -> list[ErrorCode]:

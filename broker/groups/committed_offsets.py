@@ -38,7 +38,11 @@ TopicIdOf = Callable[[str], TopicId | None]
 
 def is_outdated(topic: str, value: OffsetValue, topic_id_of: TopicIdOf) -> bool:
     """Returns True if the topic that the offset was committed for has been deleted."""
-    return value.topic_id is None or value.topic_id != topic_id_of(topic)
+    return _is_deleted(topic, value.topic_id, topic_id_of)
+
+
+def _is_deleted(topic: str, topic_id: TopicId | None, topic_id_of: TopicIdOf) -> bool:
+    return topic_id is None or topic_id != topic_id_of(topic)
 
 
 def no_added_age(since_ms: int) -> int:
@@ -72,6 +76,8 @@ class CommittedOffsets:
 
     def __init__(self) -> None:
         self._committed: dict[str, OffsetsOfGroup] = {}  # no empty inner mapping
+        # How many of those each group has of a topic, by the topic's name and id. No count is 0.
+        self._counts: dict[tuple[str, TopicId | None], dict[str, int]] = {}
         # Changes that are appended and not committed yet. `_newest` has the last one of each partition, with the end
         # offset of its batch; `_pending` has all, in the order of the log.
         self._newest: dict[str, dict[TopicPartition, tuple[Offset, OffsetValue | None]]] = {}
@@ -149,14 +155,28 @@ class CommittedOffsets:
 
     def _commit(self, group_id: str, topic_partition: TopicPartition, value: OffsetValue | None) -> None:
         offsets = self._committed.get(group_id)
+        before = None if offsets is None else offsets.get(topic_partition)
         if value is not None:
             if offsets is None:
                 offsets = self._committed[group_id] = {}
             offsets[topic_partition] = value
+            if before is not None and before.topic_id is value.topic_id:
+                return
+            self._count(group_id, topic_partition.topic, value.topic_id, 1)
         elif offsets is not None:
             offsets.pop(topic_partition, None)
             if not offsets:
                 del self._committed[group_id]
+        if before is not None:
+            self._count(group_id, topic_partition.topic, before.topic_id, -1)
+
+    def _count(self, group_id: str, topic: str, topic_id: TopicId | None, change: int) -> None:
+        counts = self._counts.setdefault((topic, topic_id), {})
+        counts[group_id] = counts.get(group_id, 0) + change
+        if not counts[group_id]:
+            del counts[group_id]
+        if not counts:
+            del self._counts[topic, topic_id]
 
     def _settle(self, group_id: str, topic_partition: TopicPartition, end_offset: Offset) -> None:
         newest = self._newest.get(group_id)
@@ -245,25 +265,31 @@ class CommittedOffsets:
 
     def outdated_topics(self, topic_id_of: TopicIdOf) -> set[str]:
         """Returns the names of all topics that have outdated offsets."""
-        outdated: set[str] = set()
-        # Comparing ids is the slowest part, and the offsets of a topic share one object.
-        good: dict[str, TopicId | None] = {}
-        for (topic, _), value in self._all():
-            if topic in outdated or (topic in good and good[topic] is value.topic_id):
-                continue
-            if is_outdated(topic, value, topic_id_of):
-                outdated.add(topic)
-            else:
-                good[topic] = value.topic_id
-        return outdated
+        return {topic for topic, _ in self._outdated(topic_id_of)}
 
-    def _all(self) -> Iterator[tuple[TopicPartition, OffsetValue]]:
-        for offsets in self._committed.values():
-            yield from offsets.items()
-        for waiting in self._waiting.values():
-            for topic_partition in waiting:
-                for value in waiting.of(topic_partition):
-                    yield topic_partition, value
+    def outdated_groups(self, topic_id_of: TopicIdOf) -> list[str]:
+        """Returns the groups that have outdated offsets. The committed offsets of other groups are not visited."""
+        return list(dict.fromkeys(group_id for _, group_ids in self._outdated(topic_id_of) for group_id in group_ids))
+
+    def _outdated(self, topic_id_of: TopicIdOf) -> Iterator[tuple[str, Iterable[str]]]:
+        """Yields topics that have outdated offsets, each with some of the groups that have them."""
+        for (topic, topic_id), counts in self._counts.items():
+            if _is_deleted(topic, topic_id, topic_id_of):
+                yield topic, counts
+        for group_id, topic, value in self._uncommitted():
+            if is_outdated(topic, value, topic_id_of):
+                yield topic, (group_id,)
+
+    def _uncommitted(self) -> Iterator[tuple[str, str, OffsetValue]]:
+        """Yields the offsets that wait for the replicas or for their transactions, each with its group and topic."""
+        for group_id, newest in self._newest.items():
+            for partition, (_, value) in newest.items():
+                if value is not None:
+                    yield group_id, partition.topic, value
+        for group_id, waiting in self._waiting.items():
+            for partition in waiting:
+                for value in waiting.of(partition):
+                    yield group_id, partition.topic, value
 
 
 def _tombstones(group_id: str, partitions: Iterable[TopicPartition]) -> list[Change]:

@@ -66,7 +66,7 @@ from .group_request import (
 from .group_settings import SettingsOfGroups
 from .join_queue import JoinQueue
 from .modern.succession import IsConnected
-from .modern.topics_view import ImageTopics
+from .modern.topics_view import ImageTopics, changed_topics, deleted_topics
 from .offset_removal import OffsetRemoval
 from .offsets import ShardOffsets
 from .offsets_topic import offsets_topic_config
@@ -142,15 +142,22 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         self._run_in_background(self._expire, name="offsets-expiry")
 
     async def _expire(self) -> None:
-        due = self._expiry_due
+        """Checks all groups at intervals. After the deletion of a topic, it checks only those with offsets for it."""
+        loop = asyncio.get_running_loop()
+        interval_s = self._config.offsets_retention_check_interval_ms / 1000
+        next_check_s = loop.time() + interval_s
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._config.offsets_retention_check_interval_ms / 1000):
-                    await due.wait()
-            due.clear()
+                async with asyncio.timeout_at(next_check_s):
+                    await self._expiry_due.wait()
+            checks_all = not self._expiry_due.is_set() or loop.time() >= next_check_s
+            self._expiry_due.clear()
             for shard in tuple(self._shards.values()):
-                await OffsetRemoval(shard).expire()
-                await asyncio.sleep(0)  # `expire` yields to other tasks only if it runs for a long time
+                removal = OffsetRemoval(shard)
+                await (removal.expire() if checks_all else removal.remove_outdated())
+                await asyncio.sleep(0)  # a removal yields to other tasks only if it runs for a long time
+            if checks_all:
+                next_check_s = loop.time() + interval_s
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> GroupShard:
         return GroupShard(log, topic_id, self._context)
@@ -162,13 +169,16 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         otherwise miss the change.
         """
         self._context.factory.topics = ImageTopics(new, self.epoch_floor.current)
-        deleted = {topic.name: topic for topic in old.topics.values() if topic.topic_id not in new.topic_names}
+        changed = changed_topics(old, new)
+        deleted = deleted_topics(old, new)
+        shards = self._active_shards()
         if deleted:
-            self._commit_topics.note_deleted(deleted.values(), self.groups())
-        for shard in self._active_shards():
-            shard.topics_changed()
+            groups = (entry.machine for shard in shards for entry in shard.with_members.values())
+            self._commit_topics.note_deleted(deleted, groups)
+        for shard in shards:
+            shard.topics_changed(changed)
             if deleted:
-                shard.topics_deleted(list(deleted))
+                shard.topics_deleted([topic.name for topic in deleted])
 
     def _shard_of_group(self, group_id: str) -> GroupShard | ErrorCode:
         """Like `_shard`, but refuses the empty group id. As in Kafka, that id can still be used for offsets."""

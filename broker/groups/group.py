@@ -7,7 +7,7 @@ A group is a state machine of its shard (`coordination/effects.py`): it decides 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from ...proto.errors import ErrorCode
@@ -24,7 +24,7 @@ from .group_request import (
     OffsetCommitRequest,
     SyncRequest,
 )
-from .modern.topics_view import TopicsView
+from .modern.topics_view import TopicKey
 
 
 class Group(StateMachine, Protocol):
@@ -41,6 +41,9 @@ class Group(StateMachine, Protocol):
 
     @property
     def member_count(self) -> int: ...
+
+    @property
+    def member_ids(self) -> Collection[str]: ...
 
     @property
     def metadata_bytes(self) -> int:
@@ -65,8 +68,15 @@ class Group(StateMachine, Protocol):
     def classic_protocol(self) -> ClassicProtocolGroup | None:
         """The group itself if it serves members of the classic protocol, otherwise None."""
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Handles topics that were created, were deleted or got more partitions."""
+    @property
+    def watched_topics(self) -> frozenset[TopicKey]:
+        """The topics for which `metadata_changed` must be called, whether or not they exist.
+
+        The shard reads it after every decision, so return the same object for as long as it does not change.
+        """
+
+    def metadata_changed(self, now_ms: int) -> Effects:
+        """Handles a watched topic that may have been created, been deleted or got more partitions."""
 
     def die(self) -> Effects:
         """Ends this group, because another one has replaced it.

@@ -69,7 +69,7 @@ class GroupFactory:
             stored or StoredPartitions(group_id),
             max_size=self.config.share.max_size,
             settings=self.settings,
-            topics=self.topics,
+            topics=self._newest_topics,
             pace=self.pace,
             now_ms=self.clock.monotonic_ms(),
         )
@@ -80,7 +80,7 @@ class GroupFactory:
             group_id,
             config=self.config,
             settings=self.settings,
-            topics=self.topics,
+            topics=self._newest_topics,
             new_member_id=new_member_id,
             wall_ms=self.clock.wall_ms,
             pace=self.pace,
@@ -93,12 +93,15 @@ class GroupFactory:
             group_id,
             max_size=self.config.streams.max_size,
             settings=self.settings,
-            topics=self.topics,
+            topics=self._newest_topics,
             wall_ms=self.clock.wall_ms,
             pace=self.pace,
             is_connected=self._may_be_alive,
             keeps_topology=self.config.is_strict,
         )
+
+    def _newest_topics(self) -> TopicsView:
+        return self.topics
 
     def _epoch_floor(self) -> int:
         return self.topics.epoch_floor()

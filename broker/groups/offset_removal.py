@@ -144,13 +144,23 @@ class OffsetRemoval:
 
     async def expire(self) -> None:
         """Removes expired offsets, offsets of deleted topics, and groups that have nothing left (KIP-211)."""
+        await self._expire_groups(list(self._shard.entries))
+
+    async def remove_outdated(self) -> None:
+        """Does the same as `expire`, but only for the groups that have offsets of deleted topics."""
+        shard = self._shard
+        if shard.state is ShardState.ACTIVE:
+            shard.queue.flush()  # a queued commit may be for such a topic
+            await self._expire_groups(shard.offsets.outdated_groups(shard.topic_id_of))
+
+    async def _expire_groups(self, group_ids: Sequence[str]) -> None:
         shard = self._shard
         began_ms = self._clock.monotonic_ms()
         expired = 0
-        for entry in tuple(shard.entries.values()):
+        for group_id in group_ids:
             if shard.state is not ShardState.ACTIVE or not shard.log.leads():
                 return
-            if shard.entries.get(entry.key) is entry:
+            if (entry := shard.entries.get(group_id)) is not None:
                 expired += self.expire_group(entry)
             if self._clock.monotonic_ms() - began_ms >= _SLICE_MS:
                 await asyncio.sleep(0)

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeVar
 
@@ -29,7 +30,9 @@ from .group_factory import GroupFactory
 from .group_loaders import NewGroupLoader
 from .group_replay import GroupReplay
 from .late_commits import LateCommits
+from .modern.topics_view import NO_TOPICS, TopicKey
 from .records import GROUP_METADATA_KEY_VERSION, OFFSET_KEY_VERSIONS, SHARE_PARTITION_KEY_VERSION
+from .topic_watch import TopicWatch
 
 logger = logging.getLogger(__name__)
 
@@ -45,6 +48,7 @@ _OPAQUE_KINDS: Final = tuple(
     version.to_bytes(2) for version in (*OFFSET_KEY_VERSIONS, GROUP_METADATA_KEY_VERSION, SHARE_PARTITION_KEY_VERSION)
 )
 """The keys of offsets, classic groups and share partitions begin like this. Most of their values stay bytes or text."""
+_SLICE_MS: Final = 5
 
 
 class _HasError(Protocol):
@@ -62,9 +66,9 @@ class GroupContext(ShardContext):
     config: GroupConfig
     factory: GroupFactory
     loaders: Sequence[NewGroupLoader]  # one for each kind of group
-    follow_topics: Callable[[GroupShard], None]  # for what groups store beside their own records
+    follow_topics: Callable[[GroupShard, Group], ErrorCode]  # for what groups store beside their own records
     members: StateBudget  # counts `Group.metadata_bytes`
-    expiry_due: asyncio.Event = field(default_factory=asyncio.Event)  # set: look for expired offsets now
+    expiry_due: asyncio.Event = field(default_factory=asyncio.Event)  # set: remove the offsets of deleted topics
 
 
 class GroupShard(Shard[Group]):
@@ -78,6 +82,10 @@ class GroupShard(Shard[Group]):
         self.offsets = CommittedOffsets()
         self.late_commits = LateCommits(self.clock.monotonic_ms())
         self._metadata_bytes: dict[str, dict[str, int]] = {}  # by group id and account
+        self.with_members: dict[str, GroupEntry] = {}  # by group id
+        self._watch = TopicWatch()
+        self._to_wake: OrderedDict[str, None] = OrderedDict()  # groups that wait for a later iteration of the loop
+        self._to_wake_again: list[str] = []  # groups whose records may have been refused when they were last woken
 
     # --- loading, metadata ---
 
@@ -100,7 +108,7 @@ class GroupShard(Shard[Group]):
         """
         if self._metadata_bytes:
             self.context.members.restore_reserve()
-        self.topics_changed()
+        self._wake(self._watch.all_groups())
         deleted = self.offsets.outdated_topics(self.topic_id_of)
         if deleted:
             self.topics_deleted(deleted)
@@ -109,19 +117,38 @@ class GroupShard(Shard[Group]):
         """Returns the id of the topic that has this name now."""
         return self.context.factory.topics.id_of(name)
 
-    def topics_changed(self) -> None:
-        """Tells the groups that topics were created, deleted or got more partitions; the factory has the newest."""
-        topics = self.context.factory.topics
-        now_ms = self.clock.monotonic_ms()
-        for entry in tuple(self.entries.values()):
-            self.carry_out(entry, entry.machine, entry.machine.metadata_changed(topics, now_ms))
-        self.context.follow_topics(self)
+    def topics_changed(self, topics: Iterable[TopicKey]) -> None:
+        """Wakes the groups that watch one of these topics. The factory must have the newest topics already."""
+        again, self._to_wake_again = self._to_wake_again, []
+        self._wake([*again, *self._watch.groups_of(topics)])
+
+    def _wake(self, group_ids: Iterable[str]) -> None:
+        is_scheduled = bool(self._to_wake)
+        self._to_wake.update(dict.fromkeys(group_ids))
+        if not is_scheduled:
+            self._wake_some()
+
+    def _wake_some(self) -> None:
+        """Wakes groups for one time slice, and leaves the others to the next iteration of the event loop."""
+        began_ms = self.clock.monotonic_ms()
+        while self._to_wake and not self.closed:
+            now_ms = self.clock.monotonic_ms()
+            if now_ms - began_ms >= _SLICE_MS:
+                asyncio.get_running_loop().call_soon(self.context.guard, self._wake_some)
+                return
+            group_id, _ = self._to_wake.popitem(last=False)
+            if (entry := self.entries.get(group_id)) is not None:
+                effects = entry.machine.metadata_changed(now_ms)
+                self.carry_out(entry, entry.machine, effects)
+                error = self.context.follow_topics(self, entry.machine)
+                if effects or error is not ErrorCode.NONE:
+                    self._to_wake_again.append(group_id)
 
     def topics_deleted(self, topics: Collection[str]) -> None:
         """Schedules the removal of the offsets of deleted topics, which are no longer shown.
 
-        The next expiry, which is due now, writes the tombstones group by group; it spares the offsets of a topic that
-        was created again under the same name.
+        The coordinator's expiry task writes the tombstones group by group. It spares the offsets of a topic that was
+        created again under the same name.
         """
         logger.debug("topics_deleted partition=%s topics=%s", self, topics)
         self.context.expiry_due.set()
@@ -186,11 +213,24 @@ class GroupShard(Shard[Group]):
     def remove(self, entry: GroupEntry) -> None:
         if self.holds(entry):
             self._count_metadata(entry, 0)
+            self._watch.update(entry.key, NO_TOPICS)
+            self.with_members.pop(entry.key, None)
         super().remove(entry)
 
     def decided(self, entry: GroupEntry) -> None:
+        if not self.holds(entry):
+            return
+        self._count_metadata(entry, entry.machine.metadata_bytes)
+        self.watch(entry)
+        if entry.machine.member_count:
+            self.with_members[entry.key] = entry
+        else:
+            self.with_members.pop(entry.key, None)
+
+    def watch(self, entry: GroupEntry) -> None:
+        """Notes which topics the group watches now."""
         if self.holds(entry):
-            self._count_metadata(entry, entry.machine.metadata_bytes)
+            self._watch.update(entry.key, entry.machine.watched_topics)
 
     def _count_metadata(self, entry: GroupEntry, size: int) -> None:
         """Charges a change of `Group.metadata_bytes` to the user who has last acted in the group.

@@ -74,7 +74,7 @@ class GroupUnderTest:
             "g",
             config=self.config,
             settings=SettingsOfGroups(self.config, lambda: self.image),
-            topics=self.topics,
+            topics=lambda: self.topics,
             new_member_id=lambda name: f"{name}-{next(self.member_ids)}",
             wall_ms=lambda: 1_700_000_000_000,
             pace=HeartbeatPace(),
@@ -98,6 +98,10 @@ class GroupUnderTest:
                 self.log += effect.records
                 self.group.appended(effect.token)
                 self.carry_out(self.group.committed(effect.token, self.now_ms))
+
+    def set_topics(self, topics: FakeTopics) -> None:
+        self.topics = topics
+        self.carry_out(self.group.metadata_changed(self.now_ms))
 
     def new_ticket(self) -> Ticket:
         self.tickets += 1

@@ -90,7 +90,7 @@ class StreamsGroupUnderTest:
 
     def set_topics(self, counts: dict[str, int]) -> None:
         self.factory.topics = self.topics = FakeTopics(counts)
-        self.carry_out(self.group.metadata_changed(self.topics, self.now_ms))
+        self.carry_out(self.group.metadata_changed(self.now_ms))
 
     def configure(self, **settings: Any) -> None:
         self.factory.settings.reconfigure(GroupConfig(streams=StreamsGroupConfig(**settings)))

@@ -49,7 +49,7 @@ from ..group_request import (
     SyncRequest,
     SyncResult,
 )
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import NO_TOPICS, TopicKey
 from ..records import group_metadata_record, parse_group_metadata
 from .join import join
 from .members import Member, Members, member_of_record, size_of
@@ -200,6 +200,10 @@ class ClassicGroup:
         return len(self._rebalance.members)
 
     @property
+    def member_ids(self) -> Collection[str]:
+        return [member.member_id for member in self._rebalance.members]
+
+    @property
     def is_gone(self) -> bool:
         never_had_members = self.state in _NO_MEMBERS and self.generation_id == 0
         return never_had_members and self._rebalance.sessions.wake_ms is None
@@ -231,8 +235,12 @@ class ClassicGroup:
 
     # --- the protocol ---
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Does nothing. The members watch the topics themselves, and join again if they must."""
+    @property
+    def watched_topics(self) -> frozenset[TopicKey]:
+        """Empty. The members watch the topics themselves, and join again if they must."""
+        return NO_TOPICS
+
+    def metadata_changed(self, now_ms: int) -> Effects:
         return []
 
     def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> None:

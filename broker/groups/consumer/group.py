@@ -51,7 +51,7 @@ from ..modern.member_deadlines import MemberDeadlines, one_batch_of
 from ..modern.membership import JOIN_EPOCH, member_to_remove
 from ..modern.pending_appends import PendingAppends
 from ..modern.succession import IsConnected, Succession, Successor
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import ANY_TOPIC, NewestTopics, TopicKey
 from .change import GroupChange
 from .classic_deadlines import ClassicDeadlines
 from .classic_join import ClassicJoin, check_sync, encoded_assignment, find_classic_member, must_join_again
@@ -60,13 +60,26 @@ from .downgrade import Downgrade
 from .heartbeat import Heartbeat
 from .heartbeat_check import check_request, is_leaving, refuse
 from .member import ConsumerGroupMember, as_partitions
-from .records import ConsumerGroupKey, ConsumerGroupMetadataKey, ConsumerGroupRecord, ConsumerGroupValue
+from .records import (
+    ConsumerGroupKey,
+    ConsumerGroupMemberMetadataKey,
+    ConsumerGroupMetadataKey,
+    ConsumerGroupRecord,
+    ConsumerGroupRegularExpressionKey,
+    ConsumerGroupValue,
+)
 from .state import ConsumerGroupState
 from .topic_follower import TopicFollower
 
 logger = logging.getLogger(__name__)
 
 _TOO_LARGE: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+_SUBSCRIPTION_KEYS: Final = (
+    ConsumerGroupMetadataKey,
+    ConsumerGroupMemberMetadataKey,
+    ConsumerGroupRegularExpressionKey,
+)
+_ALL_TOPICS: Final = frozenset({ANY_TOPIC})
 
 
 @dataclass(slots=True)
@@ -88,7 +101,7 @@ class ConsumerGroup:
         *,
         config: GroupConfig,
         settings: SettingsOfGroups,
-        topics: TopicsView,
+        topics: NewestTopics,
         new_member_id: Callable[[str], str],
         wall_ms: Callable[[], int],
         pace: HeartbeatPace,
@@ -108,7 +121,7 @@ class ConsumerGroup:
         self._pace = pace
         self._changed_ms: int | None = None  # None: before this coordinator loaded the group
         self._assigned_ms: int | None = None  # of the last target assignment; None as above
-        self._subscribed: frozenset[str] | None = None  # collected on first use after each record
+        self._subscribed: frozenset[str] | None = None  # collected on first use after the subscriptions change
         self._is_too_large_to_downgrade = False  # for one batch
         self._epoch_since_wall_ms = -1  # when the group got its epoch; -1: unknown
         self._must_revoke_all: set[str] = set()  # members, with their next heartbeat: see `force_rebalance`
@@ -143,6 +156,10 @@ class ConsumerGroup:
         return len(self._state.members)
 
     @property
+    def member_ids(self) -> Collection[str]:
+        return self._state.members
+
+    @property
     def is_gone(self) -> bool:
         return not self._state.exists and not self._state.members and not self._pending
 
@@ -174,7 +191,8 @@ class ConsumerGroup:
         self._state.replay_all(pending.records)
         if self._state.assignment_epoch != assignment_epoch:
             self._assigned_ms = pending.now_ms if self._state.members else None
-        self._subscribed = None
+        if any(isinstance(record.key, _SUBSCRIPTION_KEYS) for record in pending.records):
+            self._subscribed = None
         if any(isinstance(record.key, ConsumerGroupMetadataKey) for record in pending.records):
             self._epoch_since_wall_ms = self._wall_ms()
             self._changed_ms = pending.now_ms
@@ -287,13 +305,18 @@ class ConsumerGroup:
 
     # --- the protocol ---
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
+    @property
+    def watched_topics(self) -> frozenset[TopicKey]:
+        """A pattern may match any new topic."""
+        return _ALL_TOPICS if self._state.regexes else self._subscribed_topics()
+
+    def metadata_changed(self, now_ms: int) -> Effects:
         """Handles topics that were created, were deleted or got more partitions.
 
         As in Kafka, the next heartbeat sees to it. That of a classic member does not: if there are no others, they are
         told to join again, and this does.
         """
-        self._topics.topics_changed(topics)
+        self._topics.topics_changed()
         if not self._state.members or self._state.classic.count < len(self._state.members):
             return []
         change = self._change()
@@ -545,9 +568,12 @@ class ConsumerGroup:
         return True
 
     def is_subscribed_to(self, topic: str) -> bool:
+        return topic in self._subscribed_topics()
+
+    def _subscribed_topics(self) -> frozenset[str]:
         if self._subscribed is None:
             self._subscribed = self._change().subscribed_topics()
-        return topic in self._subscribed
+        return self._subscribed
 
     @property
     def offsets_expire_since_ms(self) -> int | None:

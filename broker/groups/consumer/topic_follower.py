@@ -8,7 +8,7 @@ from typing import Final
 
 from ..group_request import SeesTopic
 from ..modern.topic_regex import SECONDS_MAX, InvalidTopicRegexError, TopicRegex
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import NewestTopics, TopicsView
 from .change import GroupChange
 from .records import ConsumerGroupRegularExpressionValue
 
@@ -21,8 +21,8 @@ _SECONDS_TOGETHER_MAX: Final = 4 * SECONDS_MAX
 class TopicFollower:
     """Remembers the topics of the last comparison, and the compiled expressions."""
 
-    def __init__(self, group_id: str, topics: TopicsView, wall_ms: Callable[[], int]) -> None:
-        self.topics = topics
+    def __init__(self, group_id: str, topics: NewestTopics, wall_ms: Callable[[], int]) -> None:
+        self._newest_topics = topics
         self._group_id = group_id
         self._wall_ms = wall_ms
         self._changed = True
@@ -33,9 +33,12 @@ class TopicFollower:
         self._regexes: dict[str, TopicRegex] = {}
         self._seconds_left = 0.0  # for all expressions of one change together
 
-    def topics_changed(self, topics: TopicsView) -> None:
-        """Notes new topics. The next change of the group takes them into account."""
-        self.topics = topics
+    @property
+    def topics(self) -> TopicsView:
+        return self._newest_topics()
+
+    def topics_changed(self) -> None:
+        """Makes the next change of the group compare the topics again."""
         self._changed = True
 
     def asked_by(self, pattern: str | None, sees_topic: SeesTopic | None, loaded: str = "") -> None:

@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ....proto.errors import ErrorCode
+from ....proto.identifiers import TopicId
 from ...coordination.effects import Effects, Reply, StateRecord, Ticket, Token
 from ..group import MemberTimeouts
 from ..group_request import (
@@ -30,7 +31,7 @@ from ..modern.heartbeat_pace import HeartbeatPace
 from ..modern.member_deadlines import MemberDeadlines, one_batch_of
 from ..modern.membership import JOIN_EPOCH, LEAVE_EPOCH, Refused
 from ..modern.pending_appends import PendingAppends
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import NO_TOPICS, NewestTopics, TopicKey
 from ..share_config import SIMPLE_ASSIGNOR
 from ..share_request import (
     GATEWAY_RACK,
@@ -57,6 +58,12 @@ class _Change(NamedTuple):
     target: Mapping[str, Partitions] | None = None  # None: it was not computed again
 
 
+class _Watched(NamedTuple):
+    names: frozenset[str]
+    topic_ids: frozenset[TopicId]
+    both: frozenset[TopicKey]
+
+
 class ShareGroup:
     """Implements `Group`. `stored` has what the leaders of its partitions have stored."""
 
@@ -75,7 +82,7 @@ class ShareGroup:
         *,
         max_size: int,
         settings: SettingsOfGroups,
-        topics: TopicsView,
+        topics: NewestTopics,
         pace: HeartbeatPace,
         now_ms: int,
     ) -> None:
@@ -97,6 +104,8 @@ class ShareGroup:
         self._assignment_epoch = state.epoch
         self._assigned_ms: int | None = None  # None: not by this coordinator, or not for these members
         self._changed_ms: int | None = None
+        self._subscribed: frozenset[str] | None = None  # collected on first use after a member's record
+        self._watched = _Watched(frozenset(), frozenset(), NO_TOPICS)
         self._set_deadlines(state.subscriptions, now_ms)
 
     @property
@@ -108,12 +117,19 @@ class ShareGroup:
         return len(self._state.subscriptions)
 
     @property
+    def member_ids(self) -> Collection[str]:
+        return self._state.subscriptions
+
+    @property
     def is_gone(self) -> bool:
         return not (self._state.epoch or self._state.subscriptions or self.stored.partitions or self._pending)
 
-    def subscribed_topics(self) -> set[str]:
+    def subscribed_topics(self) -> frozenset[str]:
         """Returns the names of the topics to which a member subscribes. They need not exist."""
-        return {name for subscription in self._state.subscriptions.values() for name in subscription.topic_names}
+        if self._subscribed is None:
+            distinct = {subscription.topic_names for subscription in self._state.subscriptions.values()}
+            self._subscribed = frozenset().union(*distinct)
+        return self._subscribed
 
     def create(self, now_ms: int) -> Effects:
         """Writes the record of a group that has none, so that it lasts even without members and partitions."""
@@ -204,13 +220,13 @@ class ShareGroup:
         target: dict[str, Partitions] = {}
         for member_id, subscription in subscriptions.items():
             if subscription.rack_id == GATEWAY_RACK:
-                target[member_id] = all_partitions(subscription.topic_names, self._topics)
+                target[member_id] = all_partitions(subscription.topic_names, self._topics())
             else:
                 kafka_clients[member_id] = subscription.topic_names
-        return target | assign(kafka_clients, self._topics, self._target)
+        return target | assign(kafka_clients, self._topics(), self._target)
 
     def _next_epoch(self) -> int:
-        return max(self._state.epoch, self._topics.epoch_floor()) + 1
+        return max(self._state.epoch, self._topics().epoch_floor()) + 1
 
     def _may_assign(self, now_ms: int) -> bool:
         """Returns False within share.assignment.interval.ms of the last assignment (KIP-1263)."""
@@ -225,7 +241,7 @@ class ShareGroup:
         now_ms = change.now_ms
         changed_ms = now_ms if change.records else self._changed_ms
         is_deferred = self._is_target_stale and change.target is None
-        if is_deferred or not all(map(self._topics.id_of, subscription.topic_names)):
+        if is_deferred or not all(map(self._topics().id_of, subscription.topic_names)):
             recently_ms = now_ms - _WAITING_QUIET_MS
             changed_ms = recently_ms if changed_ms is None else max(changed_ms, recently_ms)
         configured_ms = self._settings.of(self.group_id).share_heartbeat_interval_ms
@@ -237,9 +253,17 @@ class ShareGroup:
         records = [*self._state.removal(member_ids), self._state.epoch_record(self._next_epoch())]
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if member_ids else []
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Notes the new topics. The next heartbeat takes the change into account."""
-        self._topics = topics
+    @property
+    def watched_topics(self) -> frozenset[TopicKey]:
+        """The subscribed names, and the ids of the topics whose stored partitions must go when they are deleted."""
+        names = self.subscribed_topics()
+        topic_ids = self.stored.topic_ids()
+        if names is not self._watched.names or topic_ids is not self._watched.topic_ids:
+            self._watched = _Watched(names, topic_ids, names | topic_ids)
+        return self._watched.both
+
+    def metadata_changed(self, now_ms: int) -> Effects:
+        """The next heartbeat takes the change into account."""
         self._is_target_stale = True
         return []
 
@@ -251,7 +275,9 @@ class ShareGroup:
     def _take_up(self, change: _Change) -> None:
         for record in change.records:
             self._state.replay(record)
-            if record.kind == GROUP:
+            if record.kind == MEMBER:
+                self._subscribed = None
+            elif record.kind == GROUP:
                 self._changed_ms = change.now_ms
                 self._is_target_stale = True
         self._set_deadlines([record.member_id for record in change.records if record.kind == MEMBER], change.now_ms)
@@ -334,7 +360,7 @@ class ShareGroup:
         return ErrorCode.GROUP_ID_NOT_FOUND
 
     def is_subscribed_to(self, topic: str) -> bool:
-        return any(topic in subscription.topic_names for subscription in self._state.subscriptions.values())
+        return topic in self.subscribed_topics()
 
     # --- lists, deletion ---
 

@@ -65,6 +65,8 @@ def append(
         )
         if refusal is not ErrorCode.NONE:
             break
+    if entry is not None:
+        shard.watch(entry)
     return error_of_append(refusal)
 
 

@@ -19,6 +19,7 @@ from ...replication.partition_request import EARLIEST_TIMESTAMP, LATEST_TIMESTAM
 from ...shares.snapshot_codec import encode_snapshot
 from ...shares.state_requests import partition_of
 from ...shares.stored_state import EncodedWrite
+from ..group import Group
 from ..modern.topics_view import TopicMetadata
 from ..shard import GroupShard
 from .group import ShareGroup
@@ -171,20 +172,18 @@ class StateKeeper:
         return SharePartitionResponse(error_code=await confirmed(shard, group.stored) or error)
 
 
-def follow_topics(shard: GroupShard) -> None:
-    """Forgets deleted topics, and starts the new partitions of subscribed topics at their first records.
+def follow_topics(shard: GroupShard, group: Group) -> ErrorCode:
+    """Forgets a share group's deleted topics, and starts the new partitions of its topics at their first records.
 
     If an append fails, the work is repeated when the topics next change, or when a leader loads the partition.
     """
+    if not isinstance(group, ShareGroup):
+        return ErrorCode.NONE
     topics = shard.context.factory.topics
-    for entry in tuple(shard.entries.values()):
-        if isinstance(group := entry.machine, ShareGroup):
-            stored = group.stored
-            gone = dict.fromkeys(
-                partition for partition in stored.partitions if topics.name_of(partition.topic_id) is None
-            )
-            begun = stored.begun(_existing(shard, sorted(group.subscribed_topics())), NO_STARTS)
-            append(shard, stored, {**gone, **begun})
+    stored = group.stored
+    gone = dict.fromkeys(partition for partition in stored.partitions if topics.name_of(partition.topic_id) is None)
+    begun = stored.begun(_existing(shard, sorted(group.subscribed_topics())), NO_STARTS)
+    return append(shard, stored, {**gone, **begun})
 
 
 async def confirmed(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:

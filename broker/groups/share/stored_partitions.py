@@ -62,15 +62,25 @@ class StoredPartitions:
         self.group_id = group_id
         self.partitions: dict[TopicIdPartition, StoredPartition] = {}
         self.end_offset = 0  # of the last batch that changed them in this coordinator's epoch
+        self._topic_ids: frozenset[TopicId] | None = None
+
+    def topic_ids(self) -> frozenset[TopicId]:
+        """Returns the topics of the partitions. It is the same object until a partition is added or deleted."""
+        if self._topic_ids is None:
+            self._topic_ids = frozenset(partition.topic_id for partition in self.partitions)
+        return self._topic_ids
 
     def apply(self, changes: Changes, end_offset: int) -> None:
         """Applies changes whose records are in the log."""
         self.end_offset = end_offset
         for partition, stored in changes.items():
+            count = len(self.partitions)
             if stored is None:
                 self.partitions.pop(partition, None)
             else:
                 self.partitions[partition] = stored
+            if len(self.partitions) != count:
+                self._topic_ids = None
 
     def records(self, partition: TopicIdPartition, new: StoredPartition | None) -> list[StateRecord]:
         """Returns the record of a change, and then the tombstones of the updates that it replaces."""

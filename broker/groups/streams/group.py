@@ -30,7 +30,7 @@ from ..modern.member_deadlines import MemberDeadlines, one_batch_of
 from ..modern.membership import JOIN_EPOCH, member_to_remove
 from ..modern.pending_appends import PendingAppends
 from ..modern.succession import IsConnected, Succession, Successor
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import NewestTopics, TopicKey
 from . import reports
 from .admission import admit
 from .change import GroupChange
@@ -63,7 +63,7 @@ class StreamsGroup:
         *,
         max_size: int,
         settings: SettingsOfGroups,
-        topics: TopicsView,
+        topics: NewestTopics,
         wall_ms: Callable[[], int],
         pace: HeartbeatPace,
         is_connected: IsConnected,
@@ -98,6 +98,10 @@ class StreamsGroup:
     @property
     def member_count(self) -> int:
         return len(self._state.members)
+
+    @property
+    def member_ids(self) -> Collection[str]:
+        return self._state.members
 
     @property
     def is_gone(self) -> bool:
@@ -180,7 +184,7 @@ class StreamsGroup:
         return self._decide(waited.request, ticket, now_ms, (), waited.asked_ms)
 
     def _fence(self, member_ids: Collection[str], now_ms: int) -> Effects:
-        change = GroupChange(self._state, self._topics.epoch_floor())
+        change = GroupChange(self._state, self._topics().epoch_floor())
         change.fence(member_ids)
         return self._write(change, now_ms)
 
@@ -201,10 +205,14 @@ class StreamsGroup:
 
     # --- the protocol ---
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Notes the new topics. As in Kafka, the next heartbeat takes the change into account."""
-        self._topics = topics
-        self._heartbeats.topics_changed(topics)
+    @property
+    def watched_topics(self) -> frozenset[TopicKey]:
+        """Even a group without members watches its topology's topics, because its description shows them."""
+        return self._state.topology.topic_names
+
+    def metadata_changed(self, now_ms: int) -> Effects:
+        """As in Kafka, the next heartbeat takes the change into account."""
+        self._heartbeats.topics_changed()
         return []
 
     def heartbeat(
@@ -228,7 +236,7 @@ class StreamsGroup:
         if holder_id is not None and now_ms < dead_from_ms:
             self._succession.wait(ticket, Successor(request, asked_ms, dead_from_ms))
             return []
-        change = GroupChange(self._state, self._topics.epoch_floor())
+        change = GroupChange(self._state, self._topics().epoch_floor())
         member_id = request.member_id
         refusal = admit(change, request, self._max_size, holder_id, self._keeps_topology)
         if refusal is not None:
@@ -287,7 +295,7 @@ class StreamsGroup:
         self._heartbeats.must_revoke_all = {
             member_id for member_id, held in self._state.assignments.items() if held.active
         }
-        change = GroupChange(self._state, self._topics.epoch_floor())
+        change = GroupChange(self._state, self._topics().epoch_floor())
         change.bump()
         return self._write(change, now_ms)
 

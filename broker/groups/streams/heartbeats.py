@@ -10,7 +10,7 @@ from typing import Final
 from ....cluster.group_settings import GroupSettings
 from ....proto.errors import ErrorCode
 from ..modern.heartbeat_pace import SHORTEST_MS, HeartbeatPace
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import NewestTopics
 from .change import GroupChange
 from .layout import Layout, lay_out
 from .reports import EndpointMap, endpoint_map, statuses
@@ -27,7 +27,7 @@ _OFFSET_BYTES: Final = 200
 class Heartbeats:
     """Times are the clock's monotonic time in ms."""
 
-    def __init__(self, topics: TopicsView, pace: HeartbeatPace) -> None:
+    def __init__(self, topics: NewestTopics, pace: HeartbeatPace) -> None:
         self._topics = topics
         self._pace = pace
         self._layout: Layout | None = None
@@ -52,15 +52,14 @@ class Heartbeats:
                 count += len(reported) - len(kept.get(request.member_id, ()))
         return _OFFSET_BYTES * count
 
-    def topics_changed(self, topics: TopicsView) -> None:
-        """Notes the new topics. The next heartbeat takes them into account."""
-        self._topics = topics
+    def topics_changed(self) -> None:
+        """Makes the next heartbeat look at the topics again."""
         self._layout = None
         self._endpoints = None
 
     def layout_of(self, state: StreamsGroupState) -> Layout:
         if self._layout is None or self._layout.topology is not state.topology:
-            self._layout = lay_out(state.topology, self._topics)
+            self._layout = lay_out(state.topology, self._topics())
         return self._layout
 
     def appended(self, before: StreamsGroupState, after: StreamsGroupState, now_ms: int) -> None:

@@ -246,7 +246,7 @@ class ConsumerGroupWorld:
             generation = "2" if self.random.random() < 0.05 else self.topics.generation
             self.topics = FakeTopics(counts, self.topics.version + 1, generation)
             self.test.topics = self.topics
-            self.carry_out(self.test.group.metadata_changed(self.topics, self.now_ms))
+            self.carry_out(self.test.group.metadata_changed(self.now_ms))
         elif draw < 0.065 and self.consumers:
             consumer = self.random.choice(self.consumers)
             consumer.topics, consumer.says_all = self.random.choice((("t",), ("u",), ("t", "u"))), True

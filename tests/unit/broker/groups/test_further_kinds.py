@@ -37,7 +37,7 @@ from klamm.broker.groups.group_request import (
     SyncRequest,
 )
 from klamm.broker.groups.modern.member_deadlines import MemberDeadlines
-from klamm.broker.groups.modern.topics_view import TopicsView
+from klamm.broker.groups.modern.topics_view import TopicKey
 from klamm.proto.errors import ErrorCode
 
 NONE, NOT_FOUND = ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND
@@ -70,7 +70,8 @@ class ShareLike:
 
     def __init__(self, group_id: str) -> None:
         self.group_id = group_id
-        self.topic_names: set[str] = set()
+        self.watched_topics = frozenset[TopicKey]({"new"})
+        self.is_woken = False
         self._members: frozenset[str] | None = None  # None: it has no record
         self._deadlines = MemberDeadlines()
         self._pending: dict[Token, tuple[frozenset[str], Ticket | None, int]] = {}
@@ -132,6 +133,10 @@ class ShareLike:
         return len(self._members or ())
 
     @property
+    def member_ids(self) -> frozenset[str]:
+        return self._members or frozenset()
+
+    @property
     def is_gone(self) -> bool:
         return self._members is None and not self._pending
 
@@ -139,8 +144,8 @@ class ShareLike:
     def is_replaceable(self) -> bool:
         return False
 
-    def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        self.topic_names = set(topics.names())
+    def metadata_changed(self, now_ms: int) -> Effects:
+        self.is_woken = True
         return []
 
     def die(self) -> Effects:
@@ -280,9 +285,10 @@ def test_it_is_listed_and_loaded_by_the_next_coordinator(kind: type[ShareLike]) 
         await world.assert_lasting((kind.type, GroupState.STABLE))
         assert await world.listed(kind.type.value) == [(kind.type, GroupState.STABLE)]
         assert await world.listed("classic", "consumer") == []
-        await world.metadata({"t": 1, "new": 1})
         (group,) = world.coordinator.groups()
-        assert "new" in cast(ShareLike, group).topic_names
+        cast(ShareLike, group).is_woken = False
+        await world.metadata({"t": 1, "new": 1})
+        assert cast(ShareLike, group).is_woken
 
     run(scenario)
 

@@ -209,17 +209,17 @@ def test_topics_that_come_grow_and_go_make_a_new_epoch() -> None:
         (2, FakeTopics({"t": 2, "x": 9}), {"t": [0, 1]}),
         (3, FakeTopics({"t": 2, "u": 1}), {"t": [0, 1], "u": [0]}),
     ):
-        test.group.metadata_changed(topics, 0)
+        test.set_topics(topics)
         result = test.beat("a", epoch - 1)
         assert (result.member_epoch, assigned(result)) == (epoch, expected)
-    test.group.metadata_changed(FakeTopics({"u": 1}), 0)
+    test.set_topics(FakeTopics({"u": 1}))
     assert assigned(test.beat("a", 3)) == {"u": [0]}
     assert test.beat("a", 3, {"u": [0]}).member_epoch == 4
     log = list(test.log)
-    test.group.metadata_changed(FakeTopics({"u": 1, "y": 1}), 0)
+    test.set_topics(FakeTopics({"u": 1, "y": 1}))
     assert test.beat("a", 4).member_epoch == 4
     assert test.log == log
-    test.group.metadata_changed(FakeTopics({"u": 1}, generation="2"), 0)  # deleted and created again
+    test.set_topics(FakeTopics({"u": 1}, generation="2"))  # deleted and created again
     assert assigned(test.beat("a", 4)) == {}
     assert assigned(test.beat("a", 4, {})) == {"u2": [0]}
 
@@ -239,8 +239,7 @@ def test_a_subscription_by_regular_expression() -> None:
     result = test.join("a", subscribed_topic_regex="foo-.*")
     assert assigned(result) == {"foo-1": [0]}
     assert test.group.is_subscribed_to("foo-1")
-    test.topics = FakeTopics({"foo-1": 1, "bar": 1, "foo-2": 1}, version=2)
-    test.group.metadata_changed(test.topics, 0)
+    test.set_topics(FakeTopics({"foo-1": 1, "bar": 1, "foo-2": 1}, version=2))
     assert assigned(test.beat("a", 1)) == {"foo-1": [0], "foo-2": [0]}
     test.reload()
     assert test.group.is_subscribed_to("foo-2")

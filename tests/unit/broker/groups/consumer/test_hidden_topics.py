@@ -24,10 +24,10 @@ def test_an_expression_matches_what_the_member_may_see_and_follows_its_permissio
     fields = {"subscribed_topic_regex": ".*", "sees_topic": sees}
     assert assigned(test.join("a", **fields)) == {"t": [0]}
     sees.names.add("hidden")
-    test.group.metadata_changed(TOPICS, 0)
+    test.set_topics(TOPICS)
     assert assigned(test.beat("a", 1, {"t": [0]}, sees_topic=sees)) == {"hidden": [0], "t": [0]}
     sees.names.remove("hidden")
-    test.group.metadata_changed(TOPICS, 0)
+    test.set_topics(TOPICS)
     assert assigned(test.beat("a", 2, {"hidden": [0], "t": [0]}, sees_topic=sees)) == {"t": [0]}
 
 
