@@ -23,6 +23,14 @@ from .config_key import BOOLEAN, ConfigKey, Value, ValueType, choice, config_key
 GROUPS_WITH_SETTINGS_MAX: Final = 20_000
 """Settings outlive their group, and every node keeps all of them in memory."""
 
+SMALL_GROUP_MEMBERS_MAX: Final = 50
+LARGE_GROUP_ASSIGNMENT_INTERVAL_MS: Final = 1_000
+"""Kafka's default for all groups. Without an interval, each member that joins would assign the whole group again."""
+ASSIGNMENT_INTERVAL_DEFAULT: Final = (
+    f"Unless it is set, a group of up to {SMALL_GROUP_MEMBERS_MAX} members is assigned at once, and a larger one at "
+    "most once a second."
+)
+
 _PROTOCOLS: Final = ("consumer", "share", "streams")
 _DURATION: Final = re.compile(
     r"by_duration:P(?=.)([0-9]{1,9}D)?(T(?=.)([0-9]{1,9}H)?([0-9]{1,9}M)?([0-9]{1,12}([.,][0-9]{0,9})?S)?)?", re.ASCII
@@ -67,6 +75,16 @@ def has_author(name: str, value: str | None) -> bool:
     if not value or name not in AUTHOR_KEYS:
         return False
     return name != SHARE_START or value.strip().startswith("by_duration")
+
+
+class AssignmentInterval(NamedTuple):
+    """The shortest time between two assignments of a group. Both values are the same if the operator has set it."""
+
+    small_group_ms: int
+    large_group_ms: int
+
+    def ms_for(self, member_count: int) -> int:
+        return self.small_group_ms if member_count <= SMALL_GROUP_MEMBERS_MAX else self.large_group_ms
 
 
 class Limit(NamedTuple):
@@ -177,7 +195,7 @@ def _assignment_interval(protocol: str) -> int:
         default=0,
         lowest=Limit(f"group.{protocol}.min.assignment.interval.ms", 0),
         highest=Limit(f"group.{protocol}.max.assignment.interval.ms", 15_000),
-        doc=f"The shortest time between two assignments of a {protocol} group.",
+        doc=f"The shortest time between two assignments of a {protocol} group. {ASSIGNMENT_INTERVAL_DEFAULT}",
     )
 
 
@@ -355,6 +373,7 @@ class GroupSettings:
         is_internal=True,
         doc="How often members report the offsets of their tasks.",
     )
+    assignment_intervals: Mapping[str, AssignmentInterval]  # by protocol
 
     @classmethod
     def resolve(cls, overrides: Mapping[str, str], broker: BrokerValues) -> GroupSettings:
@@ -370,6 +389,9 @@ class GroupSettings:
         values |= {key: Author.decode(overrides.get(key, "")) for key in AUTHOR_KEYS.values()}
         values[DEAD_LETTER_PREFIX] = broker.get(DEAD_LETTER_PREFIX, "dlq.")
         values[DEAD_LETTER_AUTO_CREATE] = broker.get(DEAD_LETTER_AUTO_CREATE, False)
+        intervals = {protocol: _assignment_interval_of(protocol, overrides, broker) for protocol in _PROTOCOLS}
+        values |= {f"{protocol}.assignment.interval.ms": intervals[protocol].small_group_ms for protocol in _PROTOCOLS}
+        values["assignment.intervals"] = intervals
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
 
     @property
@@ -429,6 +451,16 @@ def limit_error(overrides: Mapping[str, str], changed: Collection[str], broker: 
     return None
 
 
+def _assignment_interval_of(protocol: str, overrides: Mapping[str, str], broker: BrokerValues) -> AssignmentInterval:
+    name = f"{protocol}.assignment.interval.ms"
+    if name in overrides or broker.get(f"group.{name}") is not None:
+        chosen_ms = _within_limits(name, overrides, broker)
+        return AssignmentInterval(chosen_ms, chosen_ms)
+    return AssignmentInterval(
+        _nearest_allowed(name, 0, broker), _nearest_allowed(name, LARGE_GROUP_ASSIGNMENT_INTERVAL_MS, broker)
+    )
+
+
 def _streams_assignors(broker: BrokerValues) -> tuple[str, ...]:
     return tuple(broker.get(_STREAMS_ASSIGNORS, (_STICKY,)))
 
@@ -437,7 +469,7 @@ def _value(name: str, overrides: Mapping[str, str], broker: BrokerValues) -> Any
     key = GROUP_CONFIG_KEYS[name]
     if name in overrides and key.check(overrides[name]) is None:
         return key.parse(overrides[name])
-    if key.broker_synonym in broker:
+    if broker.get(key.broker_synonym) is not None:
         value = broker[key.broker_synonym]
         return ",".join(value) if isinstance(value, tuple) else value
     return None if key.default is None else key.parse(key.default)
@@ -445,6 +477,10 @@ def _value(name: str, overrides: Mapping[str, str], broker: BrokerValues) -> Any
 
 def _within_limits(name: str, overrides: Mapping[str, str], broker: BrokerValues) -> Any:
     value = _value(name, overrides, broker)
-    low, high = LIMITS.get(name, (None, None)) if name in overrides else (None, None)
+    return _nearest_allowed(name, value, broker) if name in overrides else value
+
+
+def _nearest_allowed(name: str, value: Any, broker: BrokerValues) -> Any:
+    low, high = LIMITS.get(name, (None, None))
     value = value if low is None else max(value, low.of(broker))
     return value if high is None else min(value, high.of(broker))

@@ -76,7 +76,11 @@ _DEFAULTS: Final = {
     "broker.session.timeout.ms": ("9000", "", "a paused or unreachable broker is replaced after 2 s"),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
     "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
-    "group.share.assignment.interval.ms": ("1000", "", "a new member of a share group gets partitions at once"),
+    "group.share.assignment.interval.ms": (
+        "1000",
+        "0 up to 50 members, then 1000",
+        "a new member of a small share group gets partitions at once",
+    ),
     "group.share.min.delivery.count.limit": ("2", "", "a share group may give each record a single attempt"),
     "group.share.max.delivery.count.limit": ("10", "", "a share group may give each record up to 100 attempts"),
     "group.share.min.record.lock.duration.ms": ("15000", "", "a share group may have locks of 5 s"),
@@ -87,8 +91,8 @@ _DEFAULTS: Final = {
     "group.streams.initial.rebalance.delay.ms": ("3000", "", "the first thread of a streams group starts immediately"),
     "group.streams.assignment.interval.ms": (
         "1000",
-        "",
-        "tasks are assigned again as soon as a member joins or leaves",
+        "0 up to 50 members, then 1000",
+        "the tasks of a small group are assigned again as soon as a member joins or leaves",
     ),
     "offsets.topic.segment.bytes": (
         "104857600",

@@ -3,7 +3,7 @@
 Five defaults differ from Kafka's:
 
 * `group.initial.rebalance.delay.ms` is 0, so that a test or a tutorial starts at once;
-* `group.consumer.assignment.interval.ms` is 0, for the same reason;
+* `group.consumer.assignment.interval.ms` is 0 in small groups, for the same reason;
 * `group.max.size` is 10,000, where Kafka has no limit: a generation is one record, which must fit into a batch;
 * `offsets.load.buffer.size` is smaller, because all other requests wait while a part of the log is loaded;
 * `offsets.topic.segment.bytes` is smaller, because a new coordinator reads the whole active segment, which is not
@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from ...cluster.group_settings import ASSIGNMENT_INTERVAL_DEFAULT
 from ...cluster.settings.node_config import ConfigValues, parse_int
 from ...cluster.settings.setting import build, key_of, section, setting
 from ...proto.errors import KafkaConfigurationError
@@ -121,12 +122,12 @@ class ConsumerGroupConfig:
         _milliseconds(),
         "The highest value allowed for `group.consumer.heartbeat.interval.ms`.",
     )
-    assignment_interval_ms: int = setting(
+    assignment_interval_ms: int | None = setting(
         "group.consumer.assignment.interval.ms",
-        0,
+        None,
         _milliseconds(0),
         "The shortest time between two assignments of a consumer group (KIP-848). Members that join or leave in "
-        "between are taken into account together, which saves work in large groups.",
+        "between are taken into account together, which saves work in large groups. " + ASSIGNMENT_INTERVAL_DEFAULT,
     )
     min_assignment_interval_ms: int = setting(
         "group.consumer.min.assignment.interval.ms",
@@ -282,8 +283,10 @@ class GroupConfig:
 
 
 def _check_between(values: ConfigValues, config: type, *field_names: str) -> None:
-    """Checks that the first of three settings lies between the other two."""
+    """Checks that the first of three settings lies between the other two. If it is not set, that must be possible."""
     key, least, most = (key_of(config, name) for name in field_names)
+    if values[key] is None:
+        key = least
     if not values[least] <= values[key] <= values[most]:
         raise KafkaConfigurationError(
             f"{key.name}={values[key]}: must be between {least.name}={values[least]} and {most.name}={values[most]}"

@@ -9,12 +9,12 @@ from ...cluster.group_settings import GROUP_CONFIG_KEYS, LIMITS
 from ...cluster.settings.setting import setting
 
 
-def default_of(name: str) -> Any:
-    """Returns the broker's default for a setting of groups."""
+def default_of(name: str, *, is_optional: bool = False) -> Any:
+    """Returns the broker's default for a setting of groups. An optional one is None unless the operator sets it."""
     key = GROUP_CONFIG_KEYS[name]
     parse: Callable[[str], Any] = key.parse
     documentation = f"{key.documentation} A group may have its own `{name}`."
-    return setting(key.broker_synonym, parse(str(key.default)), parse, documentation)
+    return setting(key.broker_synonym, None if is_optional else parse(str(key.default)), parse, documentation)
 
 
 def limit_of(name: str, *, is_upper: bool) -> Any:

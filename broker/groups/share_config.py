@@ -1,7 +1,8 @@
 """The broker's settings for share groups (KIP-932), with Kafka's keys. Pure.
 
-`group.share.assignment.interval.ms` is 0, where Kafka has 1 s, so that a new member has work at once. Kafka lacks the
-settings of the pause between attempts, and that of the acquire mode. Its limits for attempts and locks are narrower.
+Kafka's `group.share.assignment.interval.ms` is 1 s. Here that applies only to large groups, so that a new member of a
+small one has work at once. Kafka lacks the settings of the pause between attempts, and that of the acquire mode. Its
+limits for attempts and locks are narrower.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class ShareGroupConfig:
     heartbeat_interval_ms: int = default_of("share.heartbeat.interval.ms")
     min_heartbeat_interval_ms: int = limit_of("share.heartbeat.interval.ms", is_upper=False)
     max_heartbeat_interval_ms: int = limit_of("share.heartbeat.interval.ms", is_upper=True)
-    assignment_interval_ms: int = default_of("share.assignment.interval.ms")
+    assignment_interval_ms: int | None = default_of("share.assignment.interval.ms", is_optional=True)
     min_assignment_interval_ms: int = limit_of("share.assignment.interval.ms", is_upper=False)
     max_assignment_interval_ms: int = limit_of("share.assignment.interval.ms", is_upper=True)
     record_lock_duration_ms: int = default_of("share.record.lock.duration.ms")

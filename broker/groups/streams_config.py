@@ -1,7 +1,7 @@
 """The broker's settings for streams groups (KIP-1071), with Kafka's keys. Pure.
 
-Kafka delays the first assignment by 3 s, and later ones by up to 1 s. Here both are 0: members send heartbeats often
-while their group changes, so tasks soon move on to instances that start a little later.
+Kafka delays the first assignment by 3 s, and later ones by up to 1 s. Here only those of large groups wait: members
+send heartbeats often while their group changes, so tasks soon move on to instances that start a little later.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class StreamsGroupConfig:
     heartbeat_interval_ms: int = default_of("streams.heartbeat.interval.ms")
     min_heartbeat_interval_ms: int = limit_of("streams.heartbeat.interval.ms", is_upper=False)
     max_heartbeat_interval_ms: int = limit_of("streams.heartbeat.interval.ms", is_upper=True)
-    assignment_interval_ms: int = default_of("streams.assignment.interval.ms")
+    assignment_interval_ms: int | None = default_of("streams.assignment.interval.ms", is_optional=True)
     min_assignment_interval_ms: int = limit_of("streams.assignment.interval.ms", is_upper=False)
     max_assignment_interval_ms: int = limit_of("streams.assignment.interval.ms", is_upper=True)
     initial_rebalance_delay_ms: int = default_of("streams.initial.rebalance.delay.ms")

@@ -293,7 +293,8 @@ class ConsumerGroup:
         """
         if self._assigned_ms is None or not self._state.members or self._state.classic.count:
             return True
-        return now_ms - self._assigned_ms >= self._settings.of(self.group_id).consumer_assignment_interval_ms
+        interval = self._settings.of(self.group_id).assignment_intervals["consumer"]
+        return now_ms - self._assigned_ms >= interval.ms_for(self.member_count)
 
     def _change(self) -> GroupChange:
         return GroupChange(self._state, self._topics.topics)

@@ -198,7 +198,7 @@ class ShareGroup:
         records = [] if subscription == known else [ShareRecord(MEMBER, self.group_id, member_id, subscription)]
         resubscribes = known is not None and known.topic_names != subscription.topic_names
         target = None
-        if resubscribes or ((known is None or self._is_target_stale) and self._may_assign(now_ms)):
+        if (known is None or resubscribes or self._is_target_stale) and self._may_assign(now_ms):
             target = self._assign(state.subscriptions | {member_id: subscription})
         epoch = state.epoch
         if known is None or resubscribes or target not in (None, self._target):
@@ -207,9 +207,16 @@ class ShareGroup:
         assignment = state.assignment_of(member_id)
         if assignment.member_epoch != epoch:
             previous_epoch = assignment.member_epoch if request.member_epoch == JOIN_EPOCH else request.member_epoch
-            assignment = Assignment(epoch, previous_epoch, (target or self._target).get(member_id, {}))
+            partitions = self._still_wanted(member_id, subscription) if target is None else target[member_id]
+            assignment = Assignment(epoch, previous_epoch, partitions)
             records.append(ShareRecord(ASSIGNMENT, self.group_id, member_id, assignment))
         return _Change(records, now_ms, target), assignment
+
+    def _still_wanted(self, member_id: str, subscription: Subscription) -> Partitions:
+        """Returns a member's part of the last target, without the topics that it has given up since then."""
+        topic_ids = set(map(self._topics().id_of, subscription.topic_names))
+        target = self._target.get(member_id, {})
+        return {topic_id: numbers for topic_id, numbers in target.items() if topic_id in topic_ids}
 
     def _assign(self, subscriptions: Mapping[str, Subscription]) -> dict[str, Partitions]:
         """Spreads the partitions over the Kafka clients alone, and gives each of the gateway's members all of them.
@@ -230,7 +237,7 @@ class ShareGroup:
 
     def _may_assign(self, now_ms: int) -> bool:
         """Returns False within share.assignment.interval.ms of the last assignment (KIP-1263)."""
-        interval_ms = self._settings.of(self.group_id).share_assignment_interval_ms
+        interval_ms = self._settings.of(self.group_id).assignment_intervals["share"].ms_for(self.member_count)
         return self._assigned_ms is None or now_ms - self._assigned_ms >= interval_ms
 
     def _interval_ms(self, change: _Change, subscription: Subscription) -> int:

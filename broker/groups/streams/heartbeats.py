@@ -94,7 +94,7 @@ class Heartbeats:
             self._delayed_until_ms = now_ms + settings.streams_initial_rebalance_delay_ms
         layout = self.layout_of(change.state)
         change.follow(layout, settings)
-        if change.must_retarget or self._may_assign(settings, now_ms):
+        if change.must_retarget or self._may_assign(settings, len(before.members), now_ms):
             change.retarget(layout, settings, self.offsets)
         self._step(request, change)
         if change.state.metadata.epoch != before.metadata.epoch or (
@@ -113,9 +113,10 @@ class Heartbeats:
             change.reconcile(member_id, epoch, owned)
         self.must_revoke_all.discard(member_id)
 
-    def _may_assign(self, settings: GroupSettings, now_ms: int) -> bool:
+    def _may_assign(self, settings: GroupSettings, member_count: int, now_ms: int) -> bool:
         """Returns False in the initial delay, and within streams.assignment.interval.ms of the last one (KIP-1263)."""
-        is_due = self._assigned_ms is None or now_ms - self._assigned_ms >= settings.streams_assignment_interval_ms
+        interval_ms = settings.assignment_intervals["streams"].ms_for(member_count)
+        is_due = self._assigned_ms is None or now_ms - self._assigned_ms >= interval_ms
         return is_due and now_ms >= self._delayed_until_ms
 
     def _result(

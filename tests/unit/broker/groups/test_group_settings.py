@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import fields
 
+import pytest
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
+from harness.streams_groups import StreamsGroupUnderTest, all_topics, heartbeat_request, join_request
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState
-from klamm.cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, LIMITS, GroupSettings
+from klamm.cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, LIMITS, SMALL_GROUP_MEMBERS_MAX, GroupSettings
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, config_record
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from klamm.cluster.settings.setting import values_of
@@ -49,10 +51,54 @@ def test_heartbeats_are_due_before_the_session_ends_whatever_is_stored() -> None
     assert (settings.consumer_session_timeout_ms, settings.consumer_heartbeat_interval_ms) == (3_000, 1_000)
 
 
+@pytest.mark.parametrize(
+    ("own", "of_broker", "expected_ms"),
+    [
+        (None, {}, (0, 1_000)),
+        ("0", {}, (0, 0)),
+        (None, {"assignment": 0}, (0, 0)),
+        ("200", {"assignment": 3_000}, (200, 200)),
+        (None, {"min.assignment": 100, "max.assignment": 500}, (100, 500)),
+    ],
+)
+@pytest.mark.parametrize("protocol", ["consumer", "share", "streams"])
+def test_only_an_unset_assignment_interval_depends_on_the_size_of_the_group(
+    protocol: str, own: str | None, of_broker: dict[str, int], expected_ms: tuple[int, int]
+) -> None:
+    overrides = {} if own is None else {f"{protocol}.assignment.interval.ms": own}
+    chosen = {f"group.{protocol}.{name}.interval.ms": value for name, value in of_broker.items()}
+    interval = GroupSettings.resolve(overrides, values_of(GroupConfig()) | chosen).assignment_intervals[protocol]
+    assert (interval.ms_for(50), interval.ms_for(51)) == expected_ms
+
+
+def test_a_large_consumer_group_assigns_its_new_members_together() -> None:
+    tested = GroupUnderTest(FakeTopics({"a": 1, "b": 1}))
+    for number in range(SMALL_GROUP_MEMBERS_MAX + 1):
+        tested.join(f"early-{number}", "a")
+        assert tested.group.state is not GroupState.ASSIGNING
+    late = tested.join("late", "b")
+    assert (assigned(late), tested.group.state) == ({}, GroupState.ASSIGNING)
+    tested.tick(1_000)
+    assert assigned(tested.beat("late", late.member_epoch)) == {"b": [0]}
+
+
+def test_a_large_streams_group_assigns_its_new_members_together() -> None:
+    tested = StreamsGroupUnderTest(all_topics(1))
+    for number in range(SMALL_GROUP_MEMBERS_MAX + 1):
+        tested.ask(join_request(f"early-{number}"))
+        assert tested.group.state is not GroupState.ASSIGNING
+    late = tested.ask(join_request("late"))
+    states = [tested.group.state]
+    tested.tick(1_000)
+    tested.ask(heartbeat_request("late", late.member_epoch))
+    assert [*states, tested.group.state] == [GroupState.ASSIGNING, GroupState.RECONCILING]
+
+
 def test_keys_fields_and_the_brokers_defaults_agree() -> None:
     of_brokers = ["errors.deadletterqueue.auto.create.topics.enable", "errors.deadletterqueue.topic.name.prefix"]
     names = sorted([*GROUP_CONFIG_KEYS, *of_brokers, *AUTHOR_KEYS.values()])
-    assert [each.name for each in fields(GroupSettings)] == [name.replace(".", "_") for name in names]
+    expected = [*(name.replace(".", "_") for name in names), "assignment_intervals"]
+    assert [each.name for each in fields(GroupSettings)] == expected
     broker = values_of(GroupConfig())
     assert GroupSettings.resolve({}, broker) == GroupSettings.resolve({}, {})
     for limit in filter(None, (each for pair in LIMITS.values() for each in pair)):

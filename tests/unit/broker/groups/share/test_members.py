@@ -21,6 +21,7 @@ from klamm.broker.groups.share_request import (
     ShareHeartbeatRequest,
     ShareHeartbeatResult,
 )
+from klamm.cluster.group_settings import SMALL_GROUP_MEMBERS_MAX
 from klamm.proto.errors import ErrorCode
 
 NONE, NOT_FOUND = ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND
@@ -126,6 +127,23 @@ def test_the_size_of_a_group_and_the_interval_of_assignments_are_kept() -> None:
         assert numbers(await world.beat("b")) == [1]
 
     run(scenario, max_size=2, assignment_interval_ms=1_000)
+
+
+def test_a_large_group_assigns_new_members_and_new_subscriptions_together() -> None:
+    async def scenario(world: World) -> None:
+        await world.metadata({"t": 2, "u": 1})
+        for number in range(SMALL_GROUP_MEMBERS_MAX + 1):
+            early = await world.beat(f"early-{number}")
+            assert len(numbers(early)) >= 1
+        late = await world.beat("late")
+        moved = await world.beat(f"early-{SMALL_GROUP_MEMBERS_MAX}", early.member_epoch, "u")
+        assert (numbers(late), numbers(moved)) == ([], [])
+        assert late.heartbeat_interval_ms <= 1_000
+        await asyncio.sleep(1)
+        assert len(numbers(await world.beat("late", late.member_epoch))) == 1
+        assert numbers(await world.beat(f"early-{SMALL_GROUP_MEMBERS_MAX}", moved.member_epoch)) == [0]
+
+    run(scenario)
 
 
 @pytest.mark.parametrize(
