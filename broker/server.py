@@ -519,6 +519,7 @@ class BrokerServer:
             keep_running(components.metrics.queues.watch, name="queue-watch"),
             keep_running(components.metrics.copies.watch, name="copy-watch"),
             keep_running(components.metrics.compaction.watch, name="compaction-watch"),
+            keep_running(components.metrics.producers.watch, name="producer-watch"),
             keep_running(self._watch_connections, name="connection-watch"),
             keep_running(partial(callers.forget_closed, components.connections.open_peers), name="callers"),
         )

@@ -98,6 +98,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """other machines reach a listener at which clients need no login"""
     OPEN_TO_NODES: _ProblemKind.ValueType  # 62
     """other machines reach a port at which they can pose as a node"""
+    MANY_PRODUCERS: _ProblemKind.ValueType  # 63
+    """the producers that a broker remembers take over a quarter of its memory, above all in this topic"""
     REPAIRED: _ProblemKind.ValueType  # 64
     """Events: over when they are told.
     damaged offsets were fetched from another replica
@@ -189,6 +191,8 @@ OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61
 """other machines reach a listener at which clients need no login"""
 OPEN_TO_NODES: ProblemKind.ValueType  # 62
 """other machines reach a port at which they can pose as a node"""
+MANY_PRODUCERS: ProblemKind.ValueType  # 63
+"""the producers that a broker remembers take over a quarter of its memory, above all in this topic"""
 REPAIRED: ProblemKind.ValueType  # 64
 """Events: over when they are told.
 damaged offsets were fetched from another replica

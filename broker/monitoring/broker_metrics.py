@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Final
 
+from ...cluster.process.memory_limit import node_memory_bytes
 from ...cluster.process.monitoring.budget_metrics import budget_families
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
 from ...cluster.process.monitoring.problem_metrics import problem_families
@@ -26,6 +27,7 @@ from .compaction_watch import CompactionWatch
 from .copy_watch import CopyWatch
 from .group_metrics import group_families
 from .partition_metrics import partition_families, replica_families, traffic_families
+from .producer_watch import ProducerWatch
 from .remote_offsets import RemoteOffsets
 from .share_metrics import QueueMetrics, share_families
 
@@ -81,6 +83,7 @@ class BrokerMetrics:
         self.queues = QueueMetrics(groups, partitions.problems)
         self.copies = CopyWatch(groups, partitions, lifecycle.clock)
         self.compaction = CompactionWatch(lambda: log_dirs.managers, partitions.problems)
+        self.producers = ProducerWatch(lambda: log_dirs.managers, partitions.problems, self._memory_bytes)
         self.bucket_families: Callable[[], Iterable[Family]] = tuple
 
     def families(self) -> Iterator[Family]:
@@ -106,6 +109,7 @@ class BrokerMetrics:
         yield from self.bucket_families()
         yield from self.copies.families()
         yield from self.compaction.families()
+        yield from self.producers.families()
         yield from problem_families("broker", self._partitions.problems)
         yield counter(
             "klamm_repaired_bytes_total",
@@ -144,6 +148,13 @@ class BrokerMetrics:
             yield from group_families(self._groups, self._end_offset_of)
             self._remote_offsets.refresh()
             yield from self.queues.families()
+
+    def _memory_bytes(self) -> int:
+        """Returns this process's part of the node's memory, which it shares with the node's other workers."""
+        image = self._partitions.image
+        node_id = image.node_of(self._partitions.broker_id)
+        worker_count = 1 + list(image.workers.values()).count(node_id)
+        return node_memory_bytes() // worker_count
 
     async def close(self) -> None:
         """Asks no other brokers any more."""

@@ -7,6 +7,7 @@ has found. docs/security/memory.md describes the effects.
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -55,6 +56,12 @@ def fit_into_memory_limit(*, brokers: int, other_processes: int = 0) -> None:
             needed_bytes // _MEBIBYTE,
             ", or lower num.workers" if brokers > 1 else "",
         )
+
+
+def node_memory_bytes() -> int:
+    """Returns the memory that this node may use: that of the machine, or the node's limit if that is lower."""
+    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return min(machine_bytes, MEMORY_SCALE.limit_bytes or machine_bytes)
 
 
 def read_memory_limit(process: Path = Path("/proc/self")) -> int | None:
