@@ -40,3 +40,12 @@ def partition_of(key: str, partition_count: int) -> int:
     """Returns Kafka's `Utils.abs(key.hashCode()) % partitions`, in which the abs of the least integer is 0."""
     code = (_cached_java_hash if len(key) <= _CACHED_LENGTH_MAX else java_hash)(key)
     return (0 if code == -(1 << 31) else abs(code)) % partition_count
+
+
+def id_in_key(record_key: bytes) -> str:
+    """Returns the group id or transactional id in the key of a record, without checking the key.
+
+    Every key begins with a version and the length of that id, in two bytes each.
+    """
+    length = int.from_bytes(record_key[2:4])
+    return record_key[4 : 4 + length].decode(errors="replace")

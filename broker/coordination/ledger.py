@@ -19,6 +19,7 @@ from ...proto.identifiers import ProducerId
 from ...proto.records.transaction_marker import TransactionMarker
 from ...transport.budget import Budget
 from .effects import StateRecord
+from .keys import id_in_key
 from .replay import LogRecord
 from .waiting_commits import WaitingCommits
 
@@ -116,14 +117,10 @@ class Ledger:
         self._waiting = WaitingCommits()
 
     def accounts(self) -> Iterator[tuple[str, str]]:
-        """Yields the group id or transactional id of each record, and its account.
-
-        Every key begins with a version and the length of that id, in two bytes each.
-        """
+        """Yields the group id or transactional id of each record, and its account."""
         for charges in chain(self._in_transactions.values(), [self._charges]):
             for key, (account, _) in charges.items():
-                length = int.from_bytes(key[2:4])
-                yield key[4 : 4 + length].decode(errors="replace"), account
+                yield id_in_key(key), account
 
     def allows(self, records: Sequence[StateRecord], producer_id: ProducerId | None, account: str, user: str) -> bool:
         """Returns True if the records fit into the account's share, or take no more than those that they replace."""

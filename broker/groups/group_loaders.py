@@ -95,9 +95,11 @@ class ShareGroupLoader:
         return True
 
     def groups(self) -> Iterator[Group]:
-        stored = self._stored.by_group()
-        for group_id in dict.fromkeys((*self._states, *stored)):
-            group = self._factory.share(group_id, self._states.get(group_id), stored.get(group_id))
+        """Yields the groups. Each one's partitions are parsed when it is taken, so other tasks can run in between."""
+        keys = self._stored.keys_by_group()
+        for group_id in dict.fromkeys((*self._states, *keys)):
+            stored = self._stored.parse(group_id, keys.get(group_id, ()))
+            group = self._factory.share(group_id, self._states.get(group_id), stored)
             if not group.is_gone:
                 yield group
 

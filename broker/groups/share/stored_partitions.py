@@ -21,6 +21,7 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicId, TopicIdPartition
 from ....proto.kafka_types import WireError
 from ...coordination.effects import StateRecord
+from ...coordination.keys import id_in_key
 from ...coordination.replay import LogRecord
 from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, used_by
 from ...shares.stored_state import EncodedWrite, Snapshot
@@ -238,22 +239,23 @@ class StoredReplay:
             return False
         return True
 
-    def by_group(self) -> dict[str, StoredPartitions]:
-        """Returns the attribute `stored` of each group that has share partitions. Call it after the last record."""
-        groups: dict[str, StoredPartitions] = {}
-        for key, value in self._values.items():
+    def keys_by_group(self) -> dict[str, list[bytes]]:
+        """Sorts the keys by their groups, which is much quicker than parsing them. Call it after the last record."""
+        keys: dict[str, list[bytes]] = {}
+        for key in self._values:
+            keys.setdefault(id_in_key(key), []).append(key)
+        return keys
+
+    def parse(self, group_id: str, keys: Iterable[bytes]) -> StoredPartitions:
+        """Returns the attribute `stored` of one group, from its keys."""
+        stored = StoredPartitions(group_id)
+        for key in keys:
             try:
-                if (name := parse_stored_key(key)) is None:
-                    continue
-                group_id, partition = name
-                stored = self._with_updates(key, parse_stored_value(value))
+                if (name := parse_stored_key(key)) is not None:
+                    stored.partitions[name[1]] = self._with_updates(key, parse_stored_value(self._values[key]))
             except WireError as error:
                 logger.warning("share_partition_skipped partition=%s reason=%s", self._name, error)
-                continue
-            if group_id not in groups:
-                groups[group_id] = StoredPartitions(group_id)
-            groups[group_id].partitions[partition] = stored
-        return groups
+        return stored
 
     def _with_updates(self, key: bytes, stored: StoredPartition) -> StoredPartition:
         """Updates from before the snapshot remain if the append of their tombstones has failed."""

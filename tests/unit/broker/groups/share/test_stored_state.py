@@ -513,7 +513,8 @@ def test_loading_parses_only_the_last_readable_snapshot_of_a_partition(monkeypat
     assert not replay.replay(LogRecord(Offset(100), record.key, b"\x00\x01" + bytes(40)))
     damaged = stored_record("h", partition, StoredPartition(b"cut", 1))
     assert replay.replay(LogRecord(Offset(101), damaged.key, damaged.value))
-    assert {group: stored.partitions for group, stored in replay.by_group().items()} == {"g": {partition: last}}
+    found = {group: replay.parse(group, keys).partitions for group, keys in replay.keys_by_group().items()}
+    assert found == {"g": {partition: last}, "h": {}}
     assert parsed == [record.value, damaged.value]
 
 
