@@ -239,7 +239,7 @@ _STORIES: Final = {
     ),
     "history_pinned": _Story("info", "the bucket keeps old records for a restored cluster", "", "waiting"),
     "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
-    "many_producers": _Story("info", "{who} needs much memory to remember producers", "", "waiting"),
+    "many_producers": _Story("info", "{who} needs much memory to remember producers", "", "words"),
     "access_closed": _Story(
         "info",
         "clients are denied until the ACLs are checked",
