@@ -35,11 +35,11 @@ class TopicWatch:
 
     def groups_of(self, topics: Iterable[TopicKey]) -> list[str]:
         """Returns the ids of the groups that watch one of these topics, sorted."""
-        found: set[str] = set()
+        group_ids: set[str] = set()
         for topic in topics:
             groups = self._groups.get(topic, ())
-            found.update([groups] if isinstance(groups, str) else groups)
-        return sorted(found)
+            group_ids.update([groups] if isinstance(groups, str) else groups)
+        return sorted(group_ids)
 
     def _add(self, topic: TopicKey, group_id: str) -> None:
         groups = self._groups.get(topic)
