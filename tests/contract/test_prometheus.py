@@ -184,7 +184,7 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
     def are_silent() -> bool:
         """An alert may be pending for a moment: the nodes are not asked at the same time."""
         (group,) = prometheus.ask("rules")["groups"]
-        assert len(group["rules"]) == 24
+        assert len(group["rules"]) == 25
         assert not any(rule["state"] == "firing" or rule.get("lastError") for rule in group["rules"])
         return all(rule["state"] == "inactive" for rule in group["rules"])
 
