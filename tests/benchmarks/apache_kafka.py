@@ -243,6 +243,10 @@ class ApacheKafka:
         return all(child.poll() is None for child in self._children.values())
 
     def pids(self) -> list[int]:
+        """Returns the ids of all the cluster's processes. It has none but the nodes."""
+        return self.node_pids()
+
+    def node_pids(self) -> list[int]:
         """Returns the process ids of the running nodes."""
         return [child.pid for child in self._children.values()]
 

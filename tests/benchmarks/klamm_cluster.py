@@ -71,6 +71,14 @@ class KlammCluster:
         """Sends SIGKILL to a node."""
         self._call("kill", node)
 
+    def stop_node(self, node: int) -> None:
+        """Shuts one node down cleanly, and returns when its process has ended."""
+        self._call("stop_node", node)
+
+    def data_folder(self, node: int) -> Path:
+        """Returns the folder in the node's `log.dirs`."""
+        return Path(self._call("data_folder", node))
+
     def start_node(self, node: int) -> None:
         """Starts a node that was killed."""
         self._call("start_node", node)

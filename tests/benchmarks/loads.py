@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.programs.confluent_client import connection
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
@@ -132,6 +132,24 @@ def _end_offset(consumer: Consumer, partition: TopicPartition) -> int:
             if error.args[0].name() not in NO_LEADER_ERRORS or time.monotonic() >= deadline:
                 raise
         time.sleep(POLL_SECONDS)
+
+
+def read_partition(servers: str, topic: str, partition: int) -> list[Message]:
+    """Returns all records of a partition. :raises ClientError: its end was not reached in time."""
+    settings = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "log_level": 0}
+    consumer = Consumer({**connection(servers), **settings})
+    records: list[Message] = []
+    try:
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
+        while (message := consumer.poll(WAIT_SECONDS_MAX)) is not None:
+            error = message.error()
+            if error is None:
+                records.append(message)
+            elif error.name() == "_PARTITION_EOF":
+                return records
+    finally:
+        consumer.close()
+    raise ClientError(f"{topic}-{partition} could not be read to its end")
 
 
 def check_count(servers: str, topic: str, partitions: int, count: int, *, allow_duplicates: bool = False) -> None:

@@ -20,6 +20,7 @@ from benchmarks.rows import (
     migration,
     network,
     ordinary,
+    pauses,
     queues,
     recovery,
     registry,
@@ -101,6 +102,16 @@ SCALING: Final = (
     _klamm_only("groups", "the cost of up to 5,000 groups", scaling.groups, 0),
     _klamm_only("brokers", "the cost of up to 24 brokers", scaling.brokers, 0),
 )
+LARGE: Final = (
+    Row("crash-start", "start after kill -9, with two million batches", cliffs.crash_start, 0),
+    Row("change-beside-groups", "create 100 topics beside 60,000 groups", cliffs.change_beside_groups, 0),
+    Row("many-keys", "compact 300,000 keys in little memory", cliffs.many_keys, 0),
+    Row("large-share-group", "300 members join a share group", cliffs.large_share_group, 0),
+)
+PAUSES: Final = (
+    _klamm_only("stop-pause", "writes during a clean stop, with 10,000 partitions", pauses.stop_pause, 0),
+    _klamm_only("crash-pause", "writes after kill -9, with 10,000 partitions", pauses.crash_pause, 0),
+)
 BUCKET: Final = (
     Row("catch-up", "consume from a bucket that takes 200 ms a call", bucket.catch_up, 0),
     _klamm_only("bucket-read", "a read from the bucket, against one from the disk", bucket.read_cost, 0),
@@ -133,6 +144,8 @@ ROWS: Final = (
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
     _klamm_only("cliffs", "unusual sizes, and how long other clients wait", cliffs.cliffs, 0),
+    *LARGE,
+    *PAUSES,
     Row("network", "clients during faults of the network", network.faults, 0),
     *TABLES,
     *BUCKET,
@@ -162,6 +175,8 @@ SETS: Final = {
             "bucket": BUCKET,
             "costs": COSTS,
             "scaling": SCALING,
+            "large": LARGE,
+            "pauses": PAUSES,
         }.items()
     },
 }

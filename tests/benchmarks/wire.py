@@ -70,7 +70,7 @@ def read_frame(connection: socket.socket) -> bytes:
     return data
 
 
-def _produce_frame(partitions: Iterable[Partition], value: bytes, acks: int) -> bytes:
+def produce_frame(partitions: Iterable[Partition], value: bytes, acks: int) -> bytes:
     """Encodes a produce request with one record for each partition."""
     records = bytes(record_batch([value], timestamps=int(1000 * time.time())))
     by_topic = defaultdict(list)
@@ -95,7 +95,7 @@ def one_record_requests(leaders: Sequence[tuple[Address, int]], topic: str, coun
         frames, response = {}, b""
         for address, partition in leaders:
             connection = stack.enter_context(connect(address))
-            frames[connection] = _produce_frame([(topic, partition)], b"x" * 100, 1)
+            frames[connection] = produce_frame([(topic, partition)], b"x" * 100, 1)
             response = _first_response(connection, frames[connection])
             connection.settimeout(None)  # with a timeout, each read and write would need another system call
             selector.register(connection, selectors.EVENT_READ, connection)
@@ -146,7 +146,7 @@ def create_any_topic(addresses: Sequence[Address], prefix: str) -> str:
             for address in addresses:
                 requests += 1
                 connection = stack.enter_context(connect(address))
-                connection.sendall(_create_topic_frame(f"{prefix}-{requests}"))
+                connection.sendall(create_topic_frame(f"{prefix}-{requests}"))
                 selector.register(connection, selectors.EVENT_READ, connection)
             until = time.monotonic() + RETRY_SECONDS
             while (left := until - time.monotonic()) > 0:
@@ -160,7 +160,8 @@ def create_any_topic(addresses: Sequence[Address], prefix: str) -> str:
     raise ClientError(f"no topic could be created; the last errors were {errors[-5:]}")
 
 
-def _create_topic_frame(name: str) -> bytes:
+def create_topic_frame(name: str) -> bytes:
+    """Encodes a request for a topic with one partition and one replica."""
     fields = {"name": name, "num_partitions": 1, "replication_factor": 1, "assignments": (), "configs": ()}
     topic = part("create_topics", CREATE_TOPICS_VERSION, "CreatableTopic", **fields)
     return frame("create_topics", CREATE_TOPICS_VERSION, topics=(topic,), timeout=REQUEST_TIMEOUT)
@@ -218,7 +219,7 @@ def _produce(address: Address, partitions: Collection[Partition]) -> set[Partiti
     unacked = set(partitions)
     try:
         with connect(address) as connection:
-            connection.sendall(_produce_frame(partitions, b"record", -1))
+            connection.sendall(produce_frame(partitions, b"record", -1))
             response = receive(connection, "produce", PRODUCE_VERSION)
     except OSError:
         return unacked  # the broker is down, and the metadata will soon name another leader

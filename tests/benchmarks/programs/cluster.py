@@ -36,6 +36,12 @@ class Cluster:
     def kill(self, node: int) -> None:
         self._local.kill(node)
 
+    def stop_node(self, node: int) -> None:
+        self._local.stop_node(node, timeout_s=STOP_SECONDS_MAX)
+
+    def data_folder(self, node: int) -> str:
+        return str(self._local.layout.node(node).data_folder)
+
     def start_node(self, node: int) -> None:
         self._local.start_node(node, wait=False)
 

@@ -1,4 +1,4 @@
-"""The row for "Unusual sizes" in docs/internals/costs.md: work that must grow linearly and not stop other clients.
+"""The rows for "Unusual sizes" in docs/internals/costs.md: work that must grow linearly and not stop other clients.
 
 Long logs are made by repeating the batches in the file of a killed node, because producing them would take minutes.
 """
@@ -16,14 +16,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from datetime import timedelta
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import psutil
 from benchmarks import loads, usage, wire
 from benchmarks.row import Sample, Work
 from confluent_kafka import Producer
-from confluent_kafka.admin import NewTopic
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from harness.kafka_client import part
 from klamm.proto.access_control import Operation, PatternType, Permission, ResourceType
 from klamm.proto.consumer_protocol import ConsumerProtocolSubscription
@@ -35,9 +33,6 @@ TIMEOUT: Final = timedelta(minutes=2)
 PING_SECONDS: Final = 0.02
 SETTINGS: Final = {"offsets.topic.num.partitions": "1", "log.cleaner.enable": "false"}
 LARGE_GROUPS: Final = {**SETTINGS, "group.share.max.size": "500"}
-ASSIGNMENT_INTERVALS: Final = {
-    f"group.{protocol}.assignment.interval.ms": "1000" for protocol in ("consumer", "share", "streams")
-}
 AUTHORIZER: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
@@ -46,18 +41,27 @@ COMMITTED_PARTITIONS: Final = 100
 SUBSCRIBED_TOPICS: Final = 50
 SEGMENT_BATCHES: Final = 6_300_000
 """This many batches with one record of 100 B fill a segment of 1 GiB."""
+LATER_BATCHES: Final = 5_500
+CHECKPOINT_SECONDS: Final = 12
+"""Long enough for two of Klamm's checkpoints, as in a node that has run for a while before it is killed."""
+NEW_TOPICS: Final = 100
+CLEANER_BYTES_PER_KEY: Final = 14
+"""This is the proportion of the default log.cleaner.dedupe.buffer.size to ten million keys."""
+FILLER_BYTES: Final = 500_000
+SLOW_SECONDS_MAX: Final = 900.0
 _OFFSET_AND_LENGTH: Final = struct.Struct(">qi")
+
+_IsFormed = Callable[[Sequence[int]], bool]
+"""Decides whether a group is formed, from the number of partitions that each member has."""
 
 
 def cliffs(work: Work) -> Iterator[Sample]:
     """One node loads a million uncompacted commits, forms groups of 500 members, manages 10,000 ACLs, starts after
     kill -9 with a full segment of one-record batches, and recompresses a million records. Each runs at a tenth of that
-    size first, and the groups also run with an assignment interval. Another client sends a request every 20 ms, and
-    its longest wait is the stall."""
+    size first. Another client sends a request every 20 ms, and its longest wait is the stall."""
     probes = (
         (_commits, 1_000_000, SETTINGS),
         (_groups, 500, LARGE_GROUPS),
-        (_groups_with_interval, 500, {**LARGE_GROUPS, **ASSIGNMENT_INTERVALS}),
         (_acls, 10_000, AUTHORIZER),
         (_unclean_start, SEGMENT_BATCHES, SETTINGS),
         (_recompression, 1_000_000, SETTINGS),
@@ -68,13 +72,68 @@ def cliffs(work: Work) -> Iterator[Sample]:
                 yield from probe(own, work.times(size))
 
 
+def crash_start(work: Work) -> Iterator[Sample]:
+    """One node has four partitions with two million batches of one record together. It first starts with only the
+    batches, as after a power cut. Each partition then gets 5,500 more, and 12 s later the node is killed with kill -9
+    and starts again. Each figure runs from the start of the process until it serves all partitions."""
+    with closing(work.side.start_cluster(1, settings=SETTINGS)) as own:
+        yield from _unclean_start(own, work.times(2_000_000), partitions=4)
+
+
+def change_beside_groups(work: Work) -> Iterator[Sample]:
+    """One node coordinates 60,000 idle groups with one committed offset each. A client creates 100 topics, one after
+    another."""
+    count = work.count(60_000)
+    samples: list[Sample] = []
+    with closing(work.side.start_cluster(1, settings=SETTINGS)) as own, _connect(own) as connection:
+        _add_idle_groups(own, count)
+        with _measured(own, f"{NEW_TOPICS} topics beside {count:,} groups", samples):
+            for number in range(NEW_TOPICS):
+                connection.sendall(wire.create_topic_frame(f"new-{number}"))
+                _check(wire.receive(connection, "create_topics", wire.CREATE_TOPICS_VERSION).topics)
+    yield from samples
+
+
+def many_keys(work: Work) -> Iterator[Sample]:
+    """One node compacts a partition that has each of 300,000 keys twice. The cleaner has 14 bytes of memory for each
+    key, as it has for ten million keys by default. Afterwards each key must have its second value."""
+    keys = [b"customer-%015d" % number for number in range(work.count(300_000))]
+    size_bytes = max(CLEANER_BYTES_PER_KEY * len(keys), 2 << 20)  # for the cleaner and for a segment
+    settings = {"log.cleaner.backoff.ms": "500", "log.cleaner.dedupe.buffer.size": str(size_bytes)}
+    samples: list[Sample] = []
+    with closing(work.side.start_cluster(1, settings=settings)) as own:
+        _write_twice(own, "table", keys, size_bytes)
+        with _measured(own, f"compact {len(keys):,} keys", samples):
+            _compact(own, "table", 2 * len(keys))
+        records = loads.read_partition(own.servers, "table", 0)
+    _expect(sum(record.value() == b"the new value" for record in records), len(keys), "new values")
+    _expect(sum(record.value() == b"the old value" for record in records), 0, "old values")
+    yield from samples
+
+
+def large_share_group(work: Work) -> Iterator[Sample]:
+    """300 members join a share group at once and subscribe to 50 topics of 10 partitions. They send a heartbeat twice
+    a second until each has partitions, and leave. Ten members of another group have done the same before."""
+    size = work.times(300)
+    topics = tuple(f"events-{number}" for number in range(SUBSCRIBED_TOPICS))
+    samples: list[Sample] = []
+    with closing(work.side.start_cluster(1, settings=LARGE_GROUPS)) as own, ExitStack() as stack:
+        _create(own, [NewTopic(name, 10, 1) for name in topics])
+        _wait_for_coordinator(own)
+        members = [stack.enter_context(_connect(own)) for _ in range(size)]
+        _form_share_group(members[:10], topics, all)
+        with _measured(own, f"{size:,} share members", samples):
+            _form_share_group(members, topics, all)
+    yield from samples
+
+
 def _commits(work: Work, count: int) -> list[Sample]:
     """Each commit is a batch of its own, which is the most work for the coordinator that loads them."""
     topic = work.topic(COMMITTED_PARTITIONS)
     _wait_for_coordinator(work)
     with _connect(work) as connection:
         for number in range(COMMITTED_PARTITIONS):
-            _commit(connection, topic, number)
+            _commit([connection], [GROUP], topic, number)
     _kill_and_extend(work, "__consumer_offsets", count)
     work.cluster.start_node(NODE)
     loads.wait_until(lambda: _is_listening(work), what="the node")
@@ -85,12 +144,26 @@ def _commits(work: Work, count: int) -> list[Sample]:
     return samples
 
 
-def _commit(connection: socket.socket, topic: str, partition: int) -> None:
+def _commit(connections: Sequence[socket.socket], groups: Sequence[str], topic: str, partition: int) -> None:
+    """Commits an offset for each group, on a connection of its own."""
     fields = {"partition_index": partition, "committed_offset": 1, "committed_metadata": ""}
     offset = part("offset_commit", 5, "OffsetCommitRequestPartition", **fields)
     offsets = part("offset_commit", 5, "OffsetCommitRequestTopic", name=topic, partitions=(offset,))
-    response = wire.call(connection, "offset_commit", 5, group_id=GROUP, member_id="", topics=(offsets,))
-    _check(response.topics[0].partitions)
+    requests = [{"group_id": group, "member_id": "", "topics": (offsets,)} for group in groups]
+    for response in _call_all(connections, "offset_commit", 5, requests):
+        _check(response.topics[0].partitions)
+
+
+def _add_idle_groups(work: Work, count: int) -> None:
+    """`count` must be a multiple of 50."""
+    topic = work.topic(1)
+    _wait_for_coordinator(work)
+    with ExitStack() as stack:
+        connections = [stack.enter_context(_connect(work)) for _ in range(50)]
+        for first in range(0, count, len(connections)):
+            groups = [f"console-consumer-{first + number}" for number in range(len(connections))]
+            _commit(connections, groups, topic, 0)
+    usage.wait_until_quiet(work.cluster.node_pids())
 
 
 def _groups(work: Work, size: int) -> list[Sample]:
@@ -109,15 +182,11 @@ def _groups(work: Work, size: int) -> list[Sample]:
         with _measured(work, f"{size:,} KIP-848 members with a pattern", samples):
             _form_consumer_group(members, partitions * len(topics), subscribed_topic_regex="events-.*")
         with _measured(work, f"{size:,} share members", samples):
-            _form_share_group(members, topics)
+            # No topic has more partitions than the group has members, so each gets one partition of every topic.
+            _form_share_group(members, topics, _is_even(size * len(topics)))
         with _measured(work, f"{size:,} streams members", samples):
             _form_streams_group(members, partitions * len(topics), topics)
     return samples
-
-
-def _groups_with_interval(work: Work, size: int) -> list[Sample]:
-    """Measures the same groups on a node that has `ASSIGNMENT_INTERVALS`, under names of their own."""
-    return [sample._replace(figure=f"interval of 1 s, {sample.figure}") for sample in _groups(work, size)]
 
 
 def _form_classic_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
@@ -163,12 +232,10 @@ def _form_consumer_group(members: Sequence[socket.socket], partitions: int, **su
 
     join = {**subscription, "rebalance_timeout": TIMEOUT}
     common = {"subscribed_topic_names": None, "topic_partitions": ()}
-    _form_and_leave(members, _Heartbeat(api, 1, join, common, accept), partitions)
+    _form_and_leave(members, _Heartbeat(api, 1, join, common, accept), _is_even(partitions))
 
 
-def _form_share_group(members: Sequence[socket.socket], topics: tuple[str, ...]) -> None:
-    """No topic has more partitions than the group has members, so each member gets one partition of every topic."""
-
+def _form_share_group(members: Sequence[socket.socket], topics: tuple[str, ...], is_formed: _IsFormed) -> None:
     def accept(_state: dict[str, Any], response: Any) -> int | None:
         if response.assignment is None:
             return None
@@ -176,7 +243,7 @@ def _form_share_group(members: Sequence[socket.socket], topics: tuple[str, ...])
 
     join = {"subscribed_topic_names": topics}
     common = {"subscribed_topic_names": None}
-    _form_and_leave(members, _Heartbeat("share_group_heartbeat", 1, join, common, accept), len(members) * len(topics))
+    _form_and_leave(members, _Heartbeat("share_group_heartbeat", 1, join, common, accept), is_formed)
 
 
 def _form_streams_group(members: Sequence[socket.socket], partitions: int, topics: tuple[str, ...]) -> None:
@@ -205,7 +272,7 @@ def _form_streams_group(members: Sequence[socket.socket], partitions: int, topic
         **dict.fromkeys(("active_tasks", "standby_tasks", "warmup_tasks"), ()),
         **dict.fromkeys(("client_tags", "task_offsets", "task_end_offsets")),
     }
-    _form_and_leave(members, _Heartbeat(api, 0, join, common, accept), partitions)
+    _form_and_leave(members, _Heartbeat(api, 0, join, common, accept), _is_even(partitions))
 
 
 class _Heartbeat(NamedTuple):
@@ -219,8 +286,12 @@ class _Heartbeat(NamedTuple):
     """Updates a member's fields from a response. Returns the size of its assignment, or None if that is unchanged."""
 
 
-def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, partitions: int) -> None:
-    """All members join a new group at once, send heartbeats until the partitions are spread evenly, and leave."""
+def _is_even(partitions: int) -> _IsFormed:
+    return lambda counts: sum(counts) == partitions and max(counts) - min(counts) <= 1
+
+
+def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, is_formed: _IsFormed) -> None:
+    """All members join a new group at once, send heartbeats until the group is formed, and leave."""
     group = uuid.uuid4().hex
     states: list[dict[str, Any]] = [
         {"group_id": group, "member_id": uuid.uuid4().hex, "member_epoch": 0, **heartbeat.common_fields}
@@ -228,7 +299,7 @@ def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, par
     ]
     counts = [0] * len(members)
 
-    def heartbeats_show_balance() -> bool:
+    def is_formed_after_heartbeats() -> bool:
         requests = [state if state["member_epoch"] else {**state, **heartbeat.join_fields} for state in states]
         responses = _call_all(members, heartbeat.api, heartbeat.version, requests)
         _check(responses)
@@ -237,9 +308,9 @@ def _form_and_leave(members: Sequence[socket.socket], heartbeat: _Heartbeat, par
             count = heartbeat.accept(state, response)
             if count is not None:
                 counts[index] = count
-        return sum(counts) == partitions and max(counts) - min(counts) <= 1
+        return is_formed(counts)
 
-    loads.wait_until(heartbeats_show_balance, what="an even assignment", poll_s=0.5)
+    loads.wait_until(is_formed_after_heartbeats, what="the assignment", poll_s=0.5)
     leaves = [{**state, "member_epoch": -1} for state in states]
     _check(_call_all(members, heartbeat.api, heartbeat.version, leaves))
 
@@ -301,23 +372,93 @@ def _create_acls(connection: socket.socket, acls: Iterable[Mapping[str, object]]
     _check(wire.call(connection, "create_acls", 1, creations=creations).results)
 
 
-def _unclean_start(work: Work, batches: int) -> list[Sample]:
-    """There is no stall to measure, because a node serves no client before it has read its logs.
+def _unclean_start(work: Work, batches: int, partitions: int = 1) -> list[Sample]:
+    """Measures a start that has nothing but the batches, as after a power cut, and then one after an ordinary kill.
 
-    The repeated batches have no producer snapshots, so the node reads their headers twice, as after a power cut.
+    There is no stall to measure, because a node serves no client before it has read its logs.
     """
-    topic = work.topic(1)
-    wire.one_record_requests([(work.cluster.addresses[NODE], 0)], topic, 1, 1)
-    _kill_and_extend(work, topic, batches)
+    topic = work.topic(partitions)
+    leaders = [(work.cluster.addresses[NODE], number) for number in range(partitions)]
+    each = batches // partitions
+    for leader in leaders:
+        wire.one_record_requests([leader], topic, 1, 1)
+    _kill_and_extend(work, topic, each)
+    full_scan = _timed_start(work, f"full scan of {batches:,} batches", topic, partitions, each)
+
+    for leader in leaders:
+        wire.one_record_requests([leader], topic, LATER_BATCHES - 1, 20)  # it sends one more
+    time.sleep(CHECKPOINT_SECONDS)
+    work.cluster.kill(NODE)
+    name = f"start after kill -9 with {batches:,} batches"
+    return full_scan + _timed_start(work, name, topic, partitions, each + LATER_BATCHES)
+
+
+def _timed_start(work: Work, name: str, topic: str, partitions: int, records_in_each: int) -> list[Sample]:
     began = time.monotonic()
     work.cluster.start_node(NODE)
-    loads.wait_until(lambda: _is_listening(work), what="the node")
-    loads.check_count(work.servers, topic, 1, batches)
-    name = f"start with {batches:,} batches"
+    loads.wait_until(lambda: _is_listening(work), what="the node", timeout_s=SLOW_SECONDS_MAX)
+    with _connect(work) as connection:
+        loads.wait_until(lambda: bool(_end_offsets(connection, topic, partitions)), what="the partitions")
+        _expect(sum(_end_offsets(connection, topic, partitions)), partitions * records_in_each, "records")
     return [
         Sample(f"{name}: duration", time.monotonic() - began, "s"),
-        Sample(f"{name}: node", usage.processor_seconds(work.klamm.node_pids()), "CPU s"),
+        Sample(f"{name}: node", usage.processor_seconds(work.cluster.node_pids()), "CPU s"),
     ]
+
+
+def _end_offsets(connection: socket.socket, topic: str, partitions: int) -> list[int]:
+    """Returns the end offset of each partition, or an empty list if the node does not serve them all yet.
+
+    A library would add its own pauses between attempts to the duration of a start.
+
+    :raises ClientError: the node denies that the topic exists, which clients would not retry.
+    """
+    names = (part("metadata", 4, "MetadataRequestTopic", name=topic),)
+    (known,) = wire.call(connection, "metadata", 4, topics=names, allow_auto_topic_creation=False).topics
+    if known.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        raise loads.ClientError(f"the node does not know {topic} after its start")
+    latest = tuple(
+        part("list_offsets", 2, "ListOffsetsPartition", partition_index=number, timestamp=-1)
+        for number in range(partitions)
+    )
+    topics = (part("list_offsets", 2, "ListOffsetsTopic", name=topic, partitions=latest),)
+    (result,) = wire.call(connection, "list_offsets", 2, replica_id=-1, isolation_level=0, topics=topics).topics
+    is_served = not any(partition.error_code for partition in result.partitions)
+    return [partition.offset for partition in result.partitions] if is_served else []
+
+
+def _write_twice(work: Work, topic: str, keys: Sequence[bytes], segment_bytes: int) -> None:
+    """Creates a topic with two values for each key. Large records follow, because the last segment is not compacted."""
+    config = {"segment.bytes": str(segment_bytes), "min.cleanable.dirty.ratio": "0.001"}
+    _create(work, [NewTopic(topic, 1, 1, config=config)])
+    fillers = [(b"filler", bytes(FILLER_BYTES))] * (segment_bytes // FILLER_BYTES + 3)
+    settings = {"enable.idempotence": True, "batch.num.messages": 2_500, "queue.buffering.max.messages": 0}
+    producer = Producer({"bootstrap.servers": work.servers, **settings})
+    for value in (b"the old value", b"the new value"):
+        for key in keys:
+            producer.produce(topic, value, key)
+    for key, value in fillers:
+        producer.produce(topic, value, key)
+    producer.flush(loads.WAIT_SECONDS_MAX)
+    loads.check_count(work.servers, topic, 1, 2 * len(keys) + len(fillers))
+    usage.wait_until_quiet(work.cluster.node_pids())
+
+
+def _compact(work: Work, topic: str, end_offset: int) -> None:
+    """Turns compaction on, and waits until the cleaner's checkpoint has reached this offset."""
+    checkpoint = work.cluster.data_folder(NODE) / "cleaner-offset-checkpoint"
+
+    def is_compacted() -> bool:
+        lines = checkpoint.read_text().splitlines() if checkpoint.exists() else []
+        return any(line.startswith(f"{topic} 0 ") and int(line.split()[2]) >= end_offset for line in lines)
+
+    admin = loads.admin(work.servers)
+    policy = ConfigEntry("cleanup.policy", "compact", incremental_operation=AlterConfigOpType.SET)
+    for altered in admin.incremental_alter_configs(
+        [ConfigResource("topic", topic, incremental_configs=[policy])]
+    ).values():
+        altered.result()
+    loads.wait_until(is_compacted, what="the compaction", timeout_s=SLOW_SECONDS_MAX, poll_s=0.2)
 
 
 def _recompression(work: Work, count: int) -> list[Sample]:
@@ -338,7 +479,7 @@ def _recompression(work: Work, count: int) -> list[Sample]:
 @contextmanager
 def _measured(work: Work, name: str, samples: list[Sample]) -> Iterator[None]:
     """Adds the node's processor time during the block, and the longest wait of another client, to `samples`."""
-    pids = work.klamm.node_pids()
+    pids = work.cluster.node_pids()
     done = threading.Event()
     with _connect(work) as connection, ThreadPoolExecutor(1) as thread:
         stall = thread.submit(_longest_wait, connection, done)
@@ -364,18 +505,16 @@ def _longest_wait(connection: socket.socket, done: threading.Event) -> float:
 
 
 def _kill_and_extend(work: Work, topic: str, count: int) -> None:
-    """Kills the node, and repeats the one-record batches of the topic's only segment until there are `count`."""
-    (pid,) = work.klamm.node_pids()
-    open_files = {Path(file.path) for file in psutil.Process(pid).open_files()}
-    (segment,) = (path for path in open_files if path.match(f"{topic}-0/*.log"))
+    """Kills the node, and repeats the one-record batches of each partition's only segment until there are `count`."""
     work.cluster.kill(NODE)
-    bodies = []
-    with segment.open("r+b") as file:
-        while prefix := file.read(_OFFSET_AND_LENGTH.size):
-            _, length = _OFFSET_AND_LENGTH.unpack(prefix)
-            bodies.append(file.read(length))
-        for offset, body in zip(range(len(bodies), count), itertools.cycle(bodies)):
-            file.write(_OFFSET_AND_LENGTH.pack(offset, len(body)) + body)  # the CRC does not cover the offset
+    for segment in work.cluster.data_folder(NODE).glob(f"{topic}-*/*.log"):
+        bodies = []
+        with segment.open("r+b") as file:
+            while prefix := file.read(_OFFSET_AND_LENGTH.size):
+                _, length = _OFFSET_AND_LENGTH.unpack(prefix)
+                bodies.append(file.read(length))
+            for offset, body in zip(range(len(bodies), count), itertools.cycle(bodies)):
+                file.write(_OFFSET_AND_LENGTH.pack(offset, len(body)) + body)  # the CRC does not cover the offset
 
 
 def _wait_for_coordinator(work: Work) -> Any:
@@ -407,7 +546,7 @@ def _create(work: Work, topics: list[NewTopic]) -> None:
     admin = loads.admin(work.servers)
     for created in admin.create_topics(topics).values():
         created.result()
-    usage.wait_until_quiet(work.klamm.node_pids())
+    usage.wait_until_quiet(work.cluster.node_pids())
 
 
 def _call_all(
