@@ -94,7 +94,9 @@ class LinkWatch(LinksServicer):
         return ProbeResponse(reports=self.reports())
 
     async def run(self) -> None:
-        """Probes the targets, until it is cancelled."""
+        """Probes the targets, until it is cancelled. Returns at once in a local cluster."""
+        if self._network.socket_dir is not None:  # on one machine, no link can break
+            return
         try:
             while True:
                 now_ms = self._clock.monotonic_ms()
