@@ -64,9 +64,9 @@ _FLUSH_AGAIN_SECONDS: Final = 1.0
 _OFFER_LEADERSHIPS_MS: Final = 10_000
 """How often a leader that cannot start because its disk is full offers the leadership to other brokers."""
 _RETRY_MS: Final = 5_000
+"""How long to wait before retrying a replica whose log could not be created or emptied."""
 _NAME_WAIT_SECONDS: Final = 0.5
 """How long new metadata waits for replicas whose names are in use. On a slower disk, they are created later."""
-"""How long to wait before retrying a replica whose log could not be created or emptied."""
 
 
 class BucketListener(Protocol):
@@ -143,8 +143,8 @@ class Partitions:
         # When to retry each replica whose log could not be created or emptied.
         self._replicas_to_retry: dict[TopicIdPartition, int] = {}
         self.flushes_before_acks = False  # some topic has set flush.messages
-        # Followers that are flushing, and fetch again afterwards.
-        self._flushes: dict[Partition, asyncio.Task[None]] = {}  # followers that wait for the disk before they fetch
+        # Followers that wait for a flush or a checkpoint, and fetch again afterwards.
+        self._flushes: dict[Partition, asyncio.Task[None]] = {}
         self._name_wait: asyncio.Task[None] | None = None
         self._waiting_for_names: dict[TopicIdPartition, None] = {}
         self._fetchers_renewed = 0
@@ -388,7 +388,7 @@ class Partitions:
     async def _tick(self) -> None:
         """Does the periodic work. Only leaders whose state depends on time are ticked, and an idle cluster has none."""
         while True:
-            await asyncio.sleep(self._tick_ms / 1000)
+            await self._wait_for_tick()
             now_ms = self.clock.monotonic_ms()
             await self._one_by_one(partial(self._tick_leader, now_ms), tuple(self._unsettled))
             self._log_dirs.measure()
@@ -404,6 +404,16 @@ class Partitions:
             self.conflicts.tick(now_ms)
             if self._replicas_to_retry and not all(gauge.has_nothing_left for gauge in gauges):
                 await self._retry_replicas(now_ms)
+
+    async def _wait_for_tick(self) -> None:
+        """Waits for one tick, or for two if this broker was held up for long during the first.
+
+        The followers' fetches have not been read in that case, so they would all seem to lag.
+        """
+        due_ms = self.clock.monotonic_ms() + self._tick_ms
+        await asyncio.sleep(self._tick_ms / 1000)
+        if self.clock.monotonic_ms() - due_ms > self.replica_lag_time_max_ms // 2:
+            await asyncio.sleep(self._tick_ms / 1000)
 
     def _tick_leader(self, now_ms: int, leader: LeaderReplica) -> None:
         partition = self.by_key.get(leader.key)
