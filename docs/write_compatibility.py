@@ -73,7 +73,11 @@ _DEFAULTS: Final = {
         "",
         "a slow follower is removed from the in-sync replicas after 10 s, and then no longer delays acks=all",
     ),
-    "broker.session.timeout.ms": ("9000", "", "a paused or unreachable broker is replaced after 2 s"),
+    "broker.session.timeout.ms": (
+        "9000",
+        "",
+        "a paused or unreachable broker is replaced after 2 s, or later in a large cluster",
+    ),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
     "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
     "group.share.assignment.interval.ms": (
