@@ -140,7 +140,7 @@ class MetadataOracle:
             for partition in topic.partitions:
                 last = known[partition.partition] if partition.partition < len(known) else None
                 if last is not partition:
-                    self._check_isr(partition, new, has_changed=True)
+                    self._check_isr(partition, new, has_changed=last != partition)
                     self._check_reassigned(last, partition, new)
                     gone = set() if last is None else set(last.replicas) - set(partition.replicas)
                     self.unassigned |= {(broker_id, partition.topic_id_partition) for broker_id in gone}
