@@ -558,6 +558,7 @@ def test_a_killed_template_harms_no_task(klamm: Kit, site: Site, checks: None) -
     assert "template" in worker.output
 
     os.kill(worker.pid, signal.SIGKILL)
+    assert worker.wait() == -signal.SIGKILL  # a crash that nobody waits for fails the test
     klamm.wait_until(lambda: all(map(is_gone, re.findall(r"began \d in (\d+)", worker.output))))
 
 
