@@ -37,11 +37,13 @@ from ...proto.errors import (
     ProducerFencedError,
     TransactionAbortableError,
     TransactionAbortedError,
+    UnknownTopicOrPartitionError,
     error_for,
 )
-from ...proto.identifiers import NONE_ID
+from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
+from ..network.deleted_topics import DeletedTopics
 from .config import ProducerConfig
 from .failures import Failures
 from .producer_session import ProducerSession
@@ -239,7 +241,8 @@ class TransactionManager:
     async def send_offsets(self, request: pb.OffsetCommitRequest) -> None:
         """Commits offsets of a consumer group as a part of the transaction.
 
-        :raises TransactionAbortableError: they were refused, for example because the group has rebalanced
+        :raises TransactionAbortableError: they were refused, for example because the group has rebalanced, or a
+            topic was deleted
         """
         async with self._operation("send_offsets_to_transaction"):
             self._check_open()
@@ -250,10 +253,15 @@ class TransactionManager:
                 self._groups[group_id] = CoordinatorClient(self._cluster, group_id)
             self._reached_brokers = True
             coordinator = self._groups[group_id]
+            deleted = DeletedTopics(self._cluster, request, is_reader=False)
             try:
-                await coordinator.retrying(
-                    "commit", lambda: self._try_send_offsets(coordinator, request), self._remaining_ms()
+                lost = await coordinator.retrying(
+                    "commit", lambda: self._try_send_offsets(coordinator, request, deleted), self._remaining_ms()
                 )
+                if lost:
+                    # The rest cannot be committed without these offsets. The coordinator may not have checked the
+                    # membership, so another member may have committed results for the same records.
+                    raise UnknownTopicOrPartitionError(f"the topic of {min(lost)} was deleted, or created again")
             except KafkaTimeoutError:
                 raise
             except KafkaError as error:
@@ -398,7 +406,10 @@ class TransactionManager:
             raise self._fenced_error() from None
         self.producer_id, self.producer_epoch = response.producer_id, response.producer_epoch
 
-    async def _try_send_offsets(self, coordinator: CoordinatorClient, request: pb.OffsetCommitRequest) -> None:
+    async def _try_send_offsets(
+        self, coordinator: CoordinatorClient, request: pb.OffsetCommitRequest, deleted: DeletedTopics
+    ) -> set[TopicPartition]:
+        """Returns the partitions whose offsets can never be committed, because their topic is gone."""
         response: pb.OffsetCommitResponse = await coordinator.call(
             "CommitTransactionOffsets",
             pb.CommitTransactionOffsetsRequest(
@@ -409,8 +420,8 @@ class TransactionManager:
                 attempt=self._next_attempt(),
             ),
         )
-        if any(entry.error_code == ErrorCode.UNKNOWN_TOPIC_ID for entry in response.partitions):
-            await self._check_topic_ids(request)
+        if lost := await deleted.partitions_in(response):
+            return lost
         retriable: KafkaError | None = None
         for entry in response.partitions:
             code = ErrorCode.of(entry.error_code)
@@ -422,17 +433,7 @@ class TransactionManager:
                 retriable = error
         if retriable is not None:
             raise retriable
-
-    async def _check_topic_ids(self, request: pb.OffsetCommitRequest) -> None:
-        """Checks that a retry can help, because the coordinator just does not know a topic yet.
-
-        :raises TransactionAbortableError: another topic has the name now, as after a failover
-        """
-        await self._cluster.refresh({offset.topic for offset in request.offsets})
-        for offset in request.offsets:
-            topic = self._cluster.cache.topic(offset.topic)
-            if offset.topic_id and topic is not None and topic.topic_id.bytes != offset.topic_id:
-                raise TransactionAbortableError(f"the topic {offset.topic} was replaced after its records were read")
+        return set()
 
     def _ready(self) -> None:
         self.state = State.READY

@@ -232,12 +232,17 @@ class FakeTransactionCalls:
             error = error or refused or self.cluster.transactions.add_offsets(request, offsets)
         return pb.OffsetCommitResponse(
             partitions=[
-                pb.CommittedPartition(topic=entry.topic, partition=entry.partition, error_code=error)
+                pb.CommittedPartition(
+                    topic=entry.topic, partition=entry.partition, error_code=error or self._unknown(entry)
+                )
                 for entry in request.offsets.offsets
             ]
         )
 
     async def _refusal(self, call: str) -> tuple[ErrorCode, bool]:
+        raise NotImplementedError
+
+    def _unknown(self, entry: pb.OffsetToCommit) -> ErrorCode:
         raise NotImplementedError
 
     # --- operators --------------------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -30,6 +30,7 @@ from ....transport.cancellation import end_tasks
 from ...network.backoff import client_backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
+from ...network.deleted_topics import DeletedTopics
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
 from ..callers import Callers
@@ -42,8 +43,6 @@ logger = logging.getLogger(__name__)
 
 CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
 
-_LOOKS: Final = 5
-_NO_SUCH_TOPIC: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 _NOT_OF_THE_GENERATION: Final = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
 
 
@@ -241,9 +240,9 @@ class GroupOffsets:
         except TimeoutError:
             raise KafkaTimeoutError("commit: timed out while waiting for the previous commit") from None
         try:
-            looks: Counter[str] = Counter()
+            deleted = DeletedTopics(self._cluster, request, is_reader=True)
             gone = await self._coordinator.retrying(
-                "commit", lambda: self._try_commit(member, request, looks), self._remaining_ms(deadline_ms)
+                "commit", lambda: self._try_commit(member, request, deleted), self._remaining_ms(deadline_ms)
             )
         finally:
             self._turn.release()
@@ -254,11 +253,9 @@ class GroupOffsets:
         return max(0.0, deadline_ms - self._cluster.clock.monotonic_ms())
 
     async def _try_commit(
-        self, member: ConsumerGroupMetadata, request: pb.OffsetCommitRequest, looks: Counter[str]
+        self, member: ConsumerGroupMetadata, request: pb.OffsetCommitRequest, deleted: DeletedTopics
     ) -> KafkaError | None:
-        """Returns an error that a retry would not fix, if nothing else failed. `looks` counts how often a topic was
-        missing.
-        """
+        """Returns an error that a retry would not fix, if nothing else failed."""
         now = self._group_metadata()
         if (now.generation_id, now.member_id) != (member.generation_id, member.member_id):
             raise CommitFailedError(
@@ -267,16 +264,7 @@ class GroupOffsets:
         response: pb.OffsetCommitResponse = await self._coordinator.call("OffsetCommit", request)
         retriable: KafkaError | None = None
         gone: KafkaError | None = None
-        missed = [
-            offset
-            for offset, result in zip(request.offsets, response.partitions, strict=True)
-            if result.error_code in _NO_SUCH_TOPIC
-        ]
-        if missed:  # or the coordinator does not know the topic yet
-            topics = {offset.topic for offset in missed}
-            await self._cluster.refresh(topics)
-            looks.update(topics)
-        lost = {(offset.topic, offset.partition) for offset in missed if self._is_gone(offset, looks[offset.topic])}
+        lost = await deleted.partitions_in(response)
         for partition in response.partitions:
             code = ErrorCode.of(partition.error_code)
             if code is ErrorCode.NONE:
@@ -302,13 +290,6 @@ class GroupOffsets:
         if retriable is not None:
             raise retriable
         return gone
-
-    def _is_gone(self, offset: pb.OffsetToCommit, looks: int) -> bool:
-        topic = self._cluster.cache.topic(offset.topic)
-        if offset.topic_id:
-            return topic is None or topic.topic_id.bytes != offset.topic_id
-        # It may be new, and not yet known to all brokers.
-        return looks >= _LOOKS and (topic is None or offset.partition >= len(topic.partitions))
 
     # --- committed offsets ----------------------------------------------------------------------------------------
 
