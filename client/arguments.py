@@ -61,7 +61,7 @@ class CommonArguments(SecurityArguments, total=False):
     """Brokers for the first connection, at their gRPC or Kafka ports; the others are found through them.
     None: the environment variable KLAMM_BOOTSTRAP_SERVERS, or else the three brokers of `klamm up`.
     """
-    client_id: Annotated[str, _text("klamm")]
+    client_id: Annotated[str | None, _or_default(_text("klamm"))]
     """The name of the client for the brokers."""
     request_timeout_ms: Annotated[int, _integer(30_000, least=1)]
     """How long to wait for the response to a request. The time starts again whenever a part of its records has crossed
@@ -73,6 +73,10 @@ class CommonArguments(SecurityArguments, total=False):
     """
     api_version: Annotated[str | tuple[int, ...] | None, Argument(None)]
     """Ignored. Programs for kafka-python and aiokafka use it to choose a version of Kafka's protocol."""
+    loop: Annotated[None, _only_none("a client uses the event loop on which you start it")]
+    """Only None, which is aiokafka's default. A client uses the event loop on which you start it."""
+    ssl_context: Annotated[None, _only_none("pass ssl_cafile, ssl_certfile and ssl_keyfile instead")]
+    """Only None, which is the default of kafka-python and aiokafka. gRPC needs the files of the certificates."""
 
 
 class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
@@ -179,7 +183,7 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     """Where to start without a valid offset. "none" raises an error instead."""
     isolation_level: Annotated[IsolationLevel, _one_of("read_committed", IsolationLevel)]
     """With "read_committed", a consumer skips aborted transactions and waits for open ones to end."""
-    max_poll_records: Annotated[int, _integer(500, least=1)]
+    max_poll_records: Annotated[int | None, _or_default(_integer(500, least=1))]
     """The most records that one `poll` returns."""
     fetch_min_bytes: Annotated[int, _integer(1)]
     """A broker waits until it has this many bytes, or until `fetch_max_wait_ms` is over."""
@@ -287,6 +291,15 @@ def _integer(default: int, least: int = 0, most: int = _INT32_MAX) -> Argument:
 
 def _optional(argument: Argument) -> Argument:
     return Argument(None, lambda name, value: None if value is None else argument.check(name, value))
+
+
+def _or_default(argument: Argument) -> Argument:
+    """Lets None stand for the default, as it does in aiokafka."""
+    return Argument(None, lambda name, value: argument.default if value is None else argument.check(name, value))
+
+
+def _only_none(advice: str) -> Argument:
+    return _where(None, lambda value: value is None, f"None; {advice}")
 
 
 def _name() -> Argument:

@@ -23,6 +23,7 @@ from .structs import BrokerAddress
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 DEFAULT_BOOTSTRAP_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
+_ONLY_FOR_COMPATIBILITY: Final = ("api_version", "loop", "ssl_context")
 
 
 def parse_bootstrap_servers(servers: Servers) -> tuple[BrokerAddress, ...]:
@@ -69,6 +70,7 @@ def common_values(client: str, declaration: type, arguments: Mapping[str, Any]) 
     """Returns the value of each argument, after the checks that all clients share."""
     values = checked_values(client, declaration, arguments)
     values["bootstrap_servers"] = parse_bootstrap_servers(values["bootstrap_servers"])
-    del values["api_version"]
+    for name in _ONLY_FOR_COMPATIBILITY:
+        del values[name]
     check_security(values)
     return values

@@ -113,6 +113,8 @@ def check_security(values: dict[str, Any]) -> None:
 
     :raises KafkaConfigurationError: names the one that is not valid
     """
+    if values["sasl_mechanism"] == "PLAIN" and values["security_protocol"] in ("PLAINTEXT", "SSL"):
+        values["sasl_mechanism"] = None  # aiokafka's default, which programs pass on without wanting a login
     path = os.environ.get(FILE_VARIABLE)
     if path and all(values[name] == default for name, default in SECURITY_DEFAULTS.items()):
         values.update(_read(Path(path)))

@@ -49,7 +49,8 @@ def test_constructors_declare_the_fields_of_their_config(
     names = {field.name for field in fields(make_config({}))}
     # One field stands for all the arguments of keys and values.
     others = {name for name in declaration.__optional_keys__ if not name.startswith(("key_", "value_", "registry"))}
-    assert others - {"api_version", "max_batch_size"} == names - {"serializer", "deserializer"}
+    without_field = {"api_version", "loop", "max_batch_size", "ssl_context"}
+    assert others - without_field == names - {"serializer", "deserializer"}
     assert not declaration.__required_keys__
     for kind in (name, f"Async{name}"):
         unpacked = Unpack[declaration] if name == "Admin" else Unpack[declaration[V, K]]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from klamm.client.config import admin_config
+from klamm.client.consume.config import consumer_config
 from klamm.client.network.scram import ScramLogin
 from klamm.proto.errors import KafkaConfigurationError, SaslAuthenticationFailedError
 
@@ -31,6 +32,9 @@ USER = {"sasl_plain_username": "ann", "sasl_plain_password": "hidden"}
         ({"security_protocol": "SASL_SSL", **USER, "sasl_mechanism": "GSSAPI"}, "'GSSAPI' is not valid"),
         ({"ssl_cafile": "ca.pem"}, "ssl_cafile requires security_protocol='SSL'"),
         ({"security_protocol": "SSL", **USER}, "sasl_plain_username requires security_protocol='SASL_SSL'"),
+        ({"sasl_mechanism": "PLAIN", **USER}, "sasl_plain_username requires security_protocol='SASL_SSL'"),
+        ({"sasl_mechanism": "SCRAM-SHA-512"}, "sasl_mechanism requires security_protocol='SASL_SSL'"),
+        ({"security_protocol": "SSL", "ssl_context": object()}, "pass ssl_cafile"),
         ({"security_protocol": "SSL", "ssl_keyfile": "key.pem"}, "ssl_keyfile requires ssl_certfile"),
         ({"security_protocol": "SASL_SSL", **USER, "sasl_plain_password": 5}, "sasl_plain_password: must be a string"),
     ],
@@ -87,3 +91,16 @@ def test_a_broker_that_does_not_know_the_user_is_noticed() -> None:
     login.last(f"r={nonce}x,s=c2FsdA==,i=4096".encode())
     with pytest.raises(SaslAuthenticationFailedError, match="not the broker"):
         login.check(b"v=AAAA")
+
+
+def test_aiokafkas_defaults_count_as_no_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    defaults = {"sasl_mechanism": "PLAIN", "ssl_context": None, "loop": None, "client_id": None}
+    assert admin_config(defaults) == admin_config({})
+    assert consumer_config({**defaults, "max_poll_records": None}).max_poll_records == 500
+    assert not admin_config({**defaults, "security_protocol": "SSL"}).logs_in
+    assert admin_config({**defaults, "security_protocol": "SASL_SSL", **USER}).sasl_mechanism == "PLAIN"
+
+    path = tmp_path / "client.properties"
+    path.write_text("security.protocol=SSL")
+    monkeypatch.setenv("KLAMM_CLIENT_CONFIG", str(path))
+    assert admin_config(defaults).has_tls
