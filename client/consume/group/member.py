@@ -307,9 +307,9 @@ class GroupMember:
         if self._coordinator.address is None:
             return  # the join has not reached the group
         logger.warning(
-            "group_join_slow group=%s: the group is probably waiting for a member that does not read, such as a "
-            "consumer that was not closed, a failed notebook cell or a killed program; `klamm groups describe "
-            "%s` lists the members",
+            "group_join_slow group=%s: the group is waiting for another member. That is normal while the member "
+            "finishes a slow call or batch. If it lasts, look for a consumer that no longer reads, such as one that "
+            "was not closed, a failed notebook cell or a killed program; `klamm groups describe %s` lists the members",
             self.group_id,
             self.group_id,
         )
