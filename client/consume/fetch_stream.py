@@ -28,13 +28,13 @@ from ...proto.broker_pb2 import (
     PartitionFetchRequest,
     PartitionFetchResponse,
 )
-from ...proto.errors import KafkaError, NetworkError, NodeNotReadyError
+from ...proto.errors import KafkaError, NetworkError, NodeNotReadyError, SaslAuthenticationFailedError
 from ...proto.identifiers import PARTITIONS_PER_REQUEST_MAX, TopicPartition
 from ...transport.background import start_task
 from ...transport.cancellation import end_tasks
 from ..network.cluster_client import ClusterClient
 from ..network.paced_call import PacedCall
-from ..network.transport import translate
+from ..network.transport import is_refusal, translate
 from .positions import PartitionPosition
 
 logger = logging.getLogger(__name__)
@@ -128,6 +128,15 @@ class FetchStream:
     def waited_ms(self, now_ms: int) -> int:
         """Returns how long the stream has waited for a login, a part of a response or its end; 0 if it is idle."""
         return now_ms - self._waits_since_ms if self._unanswered or not self._is_open else 0
+
+    def was_refused(self, error: KafkaError) -> bool:
+        """Returns True if the error that has ended this stream would end a new one too.
+
+        A stream that has worked proves nothing about the next. Neither does one whose login has ended: that also
+        happens when the same password is set again, and only the next login tells whether it is still valid.
+        """
+        has_login_ended = isinstance(error, SaslAuthenticationFailedError) and self._renew_at_s < math.inf
+        return is_refusal(error) and not self.answered_at_ms and not has_login_ended
 
     def results_of(self, response: FetchResponse) -> list[tuple[PartitionPosition, PartitionFetchResponse, bytes]]:
         """Returns the results whose positions have not moved since the request, each with its records."""

@@ -289,6 +289,9 @@ class Fetcher:
             for position in waiting:
                 position.fetching = None
                 position.retry_at_ms = retry_at_ms
+                if error is not None and stream.was_refused(error):
+                    position.error = error  # after a poll has raised it, the fetch is tried again
+                    self._assignment.offer(position)
         if waiting and error is not None:
             self._cluster.waits.failed(f"to read from broker {stream.broker_id}", error)
             self._metadata.want(urgent=True)

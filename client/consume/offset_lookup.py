@@ -16,6 +16,7 @@ from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, RequestTim
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
+from ..network.transport import is_refusal
 from ..structs import OffsetAndTimestamp
 
 OnFound = Callable[[TopicPartition, OffsetAndTimestamp | None], None]
@@ -86,7 +87,7 @@ async def ask_for_offsets(
         call_ms = call_ms * 2 if timed_out and hangs else call_ms
         hangs = timed_out
         for outcome in outcomes:
-            if isinstance(outcome, KafkaError):
+            if isinstance(outcome, KafkaError) and not is_refusal(outcome):
                 reason = str(outcome)
             elif isinstance(outcome, BaseException):
                 raise outcome

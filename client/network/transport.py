@@ -33,6 +33,7 @@ from ...proto.broker_pb2 import (
 )
 from ...proto.broker_pb2_grpc import BrokerStub
 from ...proto.errors import (
+    BrokerNotAvailableError,
     ErrorCode,
     KafkaError,
     MessageSizeTooLargeError,
@@ -256,6 +257,15 @@ def ended_while_writing(error: grpc.RpcError) -> bool:
         and error.code() is grpc.StatusCode.INTERNAL
         and any(text in (error.details() or "") for text in _ENDED_WHILE_WRITING)
     )
+
+
+def is_refusal(error: KafkaError) -> bool:
+    """Returns True if a call has failed for a reason that neither a retry nor another broker would fix.
+
+    A broker that is stopping ends its streams with BrokerNotAvailableError. UnknownServerError also stands for what
+    gRPC reports when a proxy or the network cuts a call short.
+    """
+    return not error.retriable and not isinstance(error, BrokerNotAvailableError | UnknownServerError)
 
 
 def translate(error: grpc.RpcError) -> KafkaError:

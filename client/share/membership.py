@@ -15,13 +15,11 @@ from typing import Final
 
 from ...proto import records_pb2 as pb
 from ...proto.errors import (
-    BrokerNotAvailableError,
     ErrorCode,
     IllegalStateError,
     KafkaError,
     KafkaTimeoutError,
     NodeNotReadyError,
-    UnknownServerError,
     error_for,
 )
 from ...proto.share_offsets_pb2 import DescribeShareGroupOffsetsRequest
@@ -30,6 +28,7 @@ from ...transport.cancellation import end_tasks
 from ..network.backoff import client_backoff
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
+from ..network.transport import is_refusal
 from ..structs import BrokerAddress
 from .config import ShareConsumerConfig
 from .job_stream import JobStream
@@ -113,7 +112,7 @@ class Membership:
 
         :raises KafkaError: like `subscribe`
         """
-        if _is_refusal(error):
+        if is_refusal(error):
             raise error
         self._failed.add(ended.address)
         await self._pause(error)
@@ -148,7 +147,7 @@ class Membership:
                     try:
                         return await self._join(subscription)
                     except KafkaError as error:
-                        if _is_refusal(error):
+                        if is_refusal(error):
                             raise
                         last = str(error)
                         await self._pause(error)
@@ -195,7 +194,7 @@ class Membership:
 
     async def _recover(self, error: KafkaError) -> None:
         await self._pause(error)
-        if _is_refusal(error):
+        if is_refusal(error):
             self._on_refused(error)
             await asyncio.sleep(_STABLE_S)
 
@@ -285,11 +284,3 @@ class Membership:
         topics = filter(None, map(cache.topic, subscription.topics))
         ids = [partition.leader for topic in topics for partition in topic.partitions if partition.leader is not None]
         return list(filter(None, map(cache.address_of, ids)))
-
-
-def _is_refusal(error: KafkaError) -> bool:
-    """Returns True if no other broker would do better.
-
-    One that is stopping ends its streams with BrokerNotAvailableError.
-    """
-    return not error.retriable and not isinstance(error, BrokerNotAvailableError | UnknownServerError)
