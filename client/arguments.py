@@ -180,7 +180,9 @@ class ConsumerArguments(_ReaderArguments[V, K], total=False):
     ]
     """How the group may assign partitions, the preferred way first."""
     auto_offset_reset: Annotated[OffsetReset, _one_of("latest", OffsetReset)]
-    """Where to start without a valid offset. "none" raises an error instead."""
+    """Where to start without a valid offset. "none" raises an error instead. Unless you pass this argument, a new
+    group logs a warning if it skips records.
+    """
     isolation_level: Annotated[IsolationLevel, _one_of("read_committed", IsolationLevel)]
     """With "read_committed", a consumer skips aborted transactions and waits for open ones to end."""
     max_poll_records: Annotated[int | None, _or_default(_integer(500, least=1))]

@@ -38,6 +38,7 @@ class ConsumerConfig(CommonConfig):
     kind: ClassVar[str] = "consumer"
 
     auto_offset_reset: str
+    has_chosen_offset_reset: bool
     deserializer: RecordDeserializer | None
     max_poll_records: int
     fetch_min_bytes: int
@@ -72,7 +73,7 @@ def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
     for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):
         values[name] = min(values[name], _FETCH_SIZE_MAX)
     deserializer = pop_deserializer(values)
-    return ConsumerConfig(**values, deserializer=deserializer)
+    return ConsumerConfig(**values, deserializer=deserializer, has_chosen_offset_reset="auto_offset_reset" in arguments)
 
 
 def _check_group(values: dict[str, Any]) -> None:

@@ -514,6 +514,7 @@ class ConsumerCore:
         await end_tasks(self._looking, self._starting)
         if self.group is not None:
             await self.group.close()
+        await self._start_offsets.close()
         await self.fetcher.close()
         await self.cluster.close()
         self._on_data()

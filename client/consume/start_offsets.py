@@ -20,6 +20,7 @@ from .config import ConsumerConfig
 from .offset_lookup import look_up_offsets
 from .origin import Origin
 from .positions import PartitionPosition
+from .skipped_records import SkippedRecords
 from .subscription import Subscription
 
 logger = logging.getLogger(__name__)
@@ -44,9 +45,17 @@ class StartOffsets:
         self._topics: dict[str, _TopicAtStart] = {}
         self._is_complete = False  # True if a topic that is not in `_topics` was created after the subscription
         self._warned_topics: set[str] = set()
+        self._skipped = SkippedRecords(config, cluster)
+
+    async def close(self) -> None:
+        """Cancels the work in the background."""
+        await self._skipped.close()
 
     def start(self, position: PartitionPosition) -> None:
-        """Moves a position to where `auto_offset_reset` says. The caller holds the lock."""
+        """Moves a position to where `auto_offset_reset` says.
+
+        The caller holds the lock. With a group, it runs on the event loop.
+        """
         partition = position.topic_partition
         if self._config.auto_offset_reset == "none":
             position.seek(None)
@@ -55,13 +64,22 @@ class StartOffsets:
             )
         elif self._config.auto_offset_reset == "earliest" or self._is_new(partition):
             position.seek(None, reset=EARLIEST)
-        elif (end_offset := self._end_offset(partition)) is not None:
+        else:
+            self._start_at_end(position)
+
+    def _start_at_end(self, position: PartitionPosition) -> None:
+        partition = position.topic_partition
+        end_offset = self._end_offset(partition)
+        if end_offset is not None:
             position.seek(end_offset)
             position.origin = self._topics[partition.topic].origin  # a restore since then may have lowered the end
             self._warn_of_restore(partition, position.origin)
         else:
             position.seek(None, reset=LATEST)
             self._warn_of_restore(partition, self._origin_of(partition.topic))
+        exists = self._cluster.cache.topic(partition.topic) is not None
+        if exists and self._config.group_id is not None and partition.topic not in self._warned_topics:
+            self._skipped.note(partition, end_offset)
 
     def change(self, subscription: Subscription) -> None:
         """Sets a new subscription, and forgets the topics that it does not have."""
