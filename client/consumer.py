@@ -120,6 +120,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
         :raises NoOffsetForPartitionError: a partition has no committed offset, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
+        :raises SaslAuthenticationFailedError: the login is refused, for example because the user was removed
         :raises WakeupError: `wakeup` was called
         :raises IllegalStateError: the consumer has neither topics nor partitions to read
         :raises ConsumerStoppedError: the consumer is closed

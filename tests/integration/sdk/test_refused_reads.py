@@ -13,7 +13,7 @@ ORDERS = TopicPartition("orders", 0)
 def test_reads_outlast_a_renewed_password_and_fail_for_a_removed_user() -> None:
     with LocalCluster(brokers=1, controllers=1, combined=True, secure=True) as cluster:
         password = cluster.add_user("ann")
-        cluster.allow("ann", read="orders")
+        cluster.allow("ann", "read", topic="orders")
         reading = {"auto_offset_reset": "earliest", "consumer_timeout_ms": WAIT_S * 1000}
         with (
             Producer(**cluster.client_settings("klamm", "admin")) as producer,
