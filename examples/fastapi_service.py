@@ -11,14 +11,15 @@ Then place an order in another terminal, and ask for its invoice with the id fro
 While the database is down, orders are still accepted, and are billed when it is back. One trace leads from each
 request to its record in `web-invoices`; set OTEL_EXPORTER_OTLP_ENDPOINT to send the spans to your collector.
 
-To run several copies, give each process its own INSTANCE. That rules out uvicorn's `--workers`.
+You can run any number of copies, also as the workers of one server:
+
+    gunicorn -w 2 -k uvicorn.workers.UvicornWorker fastapi_service:app
 """
 
 import asyncio
 import logging
 import os
 import signal
-import socket
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Literal
@@ -36,10 +37,10 @@ from psycopg_pool import AsyncConnectionPool
 from pydantic import BaseModel, Field
 
 DATABASE_URL = os.environ.get("DATABASE_URL", "postgresql://localhost/shop")
-INSTANCE = os.environ.get("INSTANCE", socket.gethostname())
 
-# A real service would leave this to its migrations.
+# A real service would leave this to its migrations. The lock lets workers that start together take turns.
 TABLES = """
+    SELECT pg_advisory_xact_lock(1);
     CREATE TABLE IF NOT EXISTS prices (item text PRIMARY KEY, cents bigint NOT NULL);
     CREATE TABLE IF NOT EXISTS invoices (order_id uuid PRIMARY KEY, cents bigint NOT NULL);
     INSERT INTO prices VALUES ('tea', 350), ('milk', 120) ON CONFLICT DO NOTHING;
@@ -65,7 +66,13 @@ class Invoice(BaseModel):
 
 # All requests share one producer. The invoices need another one, because `run` controls its transactions.
 order_producer = AsyncProducer(value_type=Order, max_block_ms=5_000)
-invoice_producer = AsyncProducer(value_type=Invoice, transactional_id=f"web-billing-{INSTANCE}")
+
+
+def make_invoice_producer() -> AsyncProducer[Invoice]:
+    # Workers that shared an id would take it from each other, and gunicorn gives them no stable name. So each makes up
+    # its own, after the fork. No successor then aborts the transaction of a worker whose machine has vanished, and the
+    # readers of the invoices wait until it times out.
+    return AsyncProducer(value_type=Invoice, transactional_id=f"web-billing-{uuid4()}", transaction_timeout_ms=20_000)
 
 
 async def find_invoice(connection: psycopg.AsyncConnection, order_id: UUID) -> Invoice | None:
@@ -74,10 +81,12 @@ async def find_invoice(connection: psycopg.AsyncConnection, order_id: UUID) -> I
     return None if row is None else Invoice(order_id=order_id, cents=row[0])
 
 
-async def bill(database: AsyncConnectionPool, record: ConsumerRecord[Order]) -> None:
+async def bill(
+    database: AsyncConnectionPool, invoice_producer: AsyncProducer[Invoice], record: ConsumerRecord[Order]
+) -> None:
     order = record.value
     try:
-        async with asyncio.timeout(20), database.connection() as connection:
+        async with asyncio.timeout(10), database.connection() as connection:
             # `run` may call this function again for the same order, so the first row must stay as it is.
             await connection.execute(
                 "INSERT INTO invoices SELECT %s, cents * %s FROM prices WHERE item = %s ON CONFLICT DO NOTHING",
@@ -92,9 +101,12 @@ async def bill(database: AsyncConnectionPool, record: ConsumerRecord[Order]) -> 
     await invoice_producer.send("web-invoices", invoice, key=record.key)
 
 
-async def run_billing(orders: AsyncConsumer[Order], database: AsyncConnectionPool) -> None:
+async def run_billing(
+    orders: AsyncConsumer[Order], invoice_producer: AsyncProducer[Invoice], database: AsyncConnectionPool
+) -> None:
+    handler = partial(bill, database, invoice_producer)
     try:
-        await orders.run(partial(bill, database), invoice_producer, dead_letter_topic="web-orders.dead")
+        await orders.run(handler, invoice_producer, dead_letter_topic="web-orders.dead")
     except Exception:
         logger.exception("Billing has failed, so the server shuts down")
         signal.raise_signal(signal.SIGTERM)  # uvicorn finishes the open requests first
@@ -104,13 +116,14 @@ async def run_billing(orders: AsyncConsumer[Order], database: AsyncConnectionPoo
 async def lifespan(app: FastAPI):
     database = AsyncConnectionPool(DATABASE_URL, open=False, timeout=5, check=AsyncConnectionPool.check_connection)
     orders = AsyncConsumer("web-orders", group_id="web-billing", value_type=Order, auto_offset_reset="earliest")
+    invoice_producer = make_invoice_producer()
     async with database, order_producer, invoice_producer, orders:
         async with database.connection() as connection:
             await connection.execute(TABLES)
         await order_producer.partitions_for("web-orders")  # creates the topic, and fails if there is no cluster
 
         # In a TaskGroup, a failure of this task would close the clients while the server still takes requests.
-        billing = asyncio.create_task(run_billing(orders, database))
+        billing = asyncio.create_task(run_billing(orders, invoice_producer, database))
         try:
             yield {"database": database, "billing": billing}
         finally:

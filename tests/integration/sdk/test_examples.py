@@ -10,13 +10,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import pytest
 from harness.free_ports import free_range
 from harness.postgres import USER, NoPostgresError, Postgres, postgres
 from harness.repository import ROOT
 from harness.waiting import COMMAND_TIMEOUT_S, WAIT_S
-from klamm.client import Producer
+from klamm.client import Admin, Producer
 from klamm.testing import Kit, Program
 
 
@@ -140,7 +141,6 @@ def database(monkeypatch: pytest.MonkeyPatch) -> Iterator[Postgres]:
             pytest.skip(str(error))
         server.create_database("shop")
         monkeypatch.setenv("DATABASE_URL", f"postgresql://{USER}@127.0.0.1:{server.port}/shop")
-        monkeypatch.setenv("INSTANCE", "1")
         yield server
 
 
@@ -162,6 +162,13 @@ def order_tea(client: Any, quantity: int) -> str:
     response = client.post("/orders", json={"item": "tea", "quantity": quantity}, headers=headers)
     assert response.status_code == 202
     return str(response.json()["id"])
+
+
+def billing_ids() -> set[str]:
+    """Returns the transactional ids of all copies of the web service, including those of earlier tests."""
+    with Admin() as admin:
+        listings = admin.list_transactions(transactional_id_pattern="web-billing-.*")
+    return {listing.transactional_id for listing in listings}
 
 
 def test_the_web_service_bills_and_traces_each_order_across_a_database_restart(klamm: Kit, database: Postgres) -> None:
@@ -190,11 +197,13 @@ def test_the_web_service_bills_and_traces_each_order_across_a_database_restart(k
 
 @pytest.mark.usefixtures("database")
 def test_the_web_service_ends_when_billing_fails_and_catches_up_at_its_next_start(klamm: Kit) -> None:
+    earlier_ids = billing_ids()
     invoices = klamm.topic("web-invoices")
     with web_service(klamm) as (service, client):
         order_tea(client, 1)
         invoices.wait_for(count=1)
-        with Producer(transactional_id="web-billing-1") as rival:
+        [transactional_id] = billing_ids() - earlier_ids
+        with Producer(transactional_id=transactional_id) as rival:
             rival.init_transactions()
         order_tea(client, 2)
         assert service.wait() != 0
@@ -211,15 +220,44 @@ def test_the_web_service_is_unhealthy_without_billing_and_can_start_again_in_one
     testclient = pytest.importorskip("fastapi.testclient")
     monkeypatch.setattr("opentelemetry.trace.set_tracer_provider", lambda _: None)  # a process can set only one
     monkeypatch.setattr("signal.raise_signal", lambda _: None)
-    app = runpy.run_path(example("fastapi_service.py")[-1])["app"]
+    with monkeypatch.context() as patches:
+        patches.setattr("uuid.uuid4", lambda: UUID(int=1))  # so that the fault can name the transactional id
+        app = runpy.run_path(example("fastapi_service.py")[-1])["app"]
     # The producer asks once when it starts, and again in `run`.
-    klamm.on("InitProducerId", times=2, transactional_id="web-billing-1").error("TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
+    requests = klamm.on("InitProducerId", times=2, transactional_id=f"web-billing-{UUID(int=1)}")
+    requests.error("TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
     with testclient.TestClient(app) as client:
         klamm.wait_until(lambda: client.get("/health").status_code == 503)
         order_tea(client, 1)
     with testclient.TestClient(app) as client:
         klamm.topic("web-invoices").wait_for(count=1)
         assert client.get("/health").status_code == 200
+
+
+@pytest.mark.usefixtures("database")
+def test_two_workers_of_gunicorn_bill_each_order_once(klamm: Kit) -> None:
+    httpx = pytest.importorskip("httpx")
+    pytest.importorskip("gunicorn")
+    klamm.topic("web-orders", partitions=2)
+    invoices = klamm.topic("web-invoices")
+    address = f"127.0.0.1:{free_range(1)}"
+    [options] = re.findall(r"^ +gunicorn (.*)", Path(example("fastapi_service.py")[-1]).read_text(), re.MULTILINE)
+    # With --preload, the workers would share an id that was made at import.
+    where = ["--preload", "--pythonpath", str(ROOT / "examples"), "--bind", address]
+    server = klamm.run([sys.executable, "-m", "gunicorn", *where, *options.split()], restart=False)
+
+    def has_two_working_members() -> bool:
+        with Admin() as admin:
+            groups = admin.describe_consumer_groups(["web-billing"])
+        return [len(member.assignment) for member in groups["web-billing"].members] == [1, 1]
+
+    klamm.wait_until(has_two_working_members)
+    with httpx.Client(base_url=f"http://{address}", trust_env=False, timeout=WAIT_S) as client:
+        order_ids = [order_tea(client, quantity) for quantity in range(1, 21)]
+    klamm.group("web-billing").wait_caught_up()
+    server.stop()
+    assert sorted(invoice.json["order_id"] for invoice in invoices.wait_for(count=20)) == sorted(order_ids)
+    assert server.output.count("Booting worker") == 2 and "Traceback" not in server.output
 
 
 def test_a_killed_leader_loses_no_record() -> None:
