@@ -127,6 +127,7 @@ nav:
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/network-faults.md
+          - operations/proxies.md
           - operations/containers.md
           - operations/kubernetes.md
           - operations/kubernetes-maintenance.md

@@ -68,7 +68,7 @@ def network(job: Job) -> None:
 @job_in("areas")
 def sdk(job: Job) -> None:
     """The SDK, services, the examples and plain gRPC."""
-    job.install("ip", "npm", POSTGRESQL)
+    job.install("haproxy", "ip", "nginx", "npm", POSTGRESQL)
     job.tests()
 
 

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -13,6 +9,7 @@ from typing import Any
 import grpc
 import pytest
 from harness.free_ports import free_range
+from harness.lone_node import node
 from harness.samples import run_shell
 from harness.waiting import WAIT_S, wait_for
 from klamm.client import Admin, Consumer, Producer, SaslAuthenticationFailedError, TopicPartition
@@ -21,23 +18,6 @@ from klamm.proto.broker_pb2_grpc import BrokerStub
 from klamm.transport.login_metadata import LoginMessage
 
 ANN_MAY_LOG_IN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="a-long-secret";'
-
-
-@contextmanager
-def node(folder: Path, settings: str) -> Iterator[None]:
-    (folder / "node.properties").write_text(
-        f"process.roles=broker,controller\nnode.id=1\nlog.dirs={folder}/broker\nmetadata.log.dir={folder}/controller\n"
-        f"offsets.topic.replication.factor=1\n{settings}"
-    )
-    run_shell("klamm node format new --config node.properties", folder)
-    command = [str(Path(sys.executable).with_name("klamm")), "node", "start", "--config", "node.properties"]
-    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stdout is not None
-            assert any("READY" in line for line in process.stdout)
-            yield
-        finally:
-            process.kill()
 
 
 def write_read_and_commit(**arguments: Any) -> None:
