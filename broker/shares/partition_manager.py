@@ -143,17 +143,18 @@ class SharePartitionManager:
         """
         clock = self.context.clock
         began_ms = clock.monotonic_ms()
-        while self._to_refresh or self._to_retry:
-            if clock.monotonic_ms() - began_ms >= _SLICE_MS:
+        try:
+            while (self._to_refresh or self._to_retry) and clock.monotonic_ms() - began_ms < _SLICE_MS:
+                if self._to_refresh:
+                    led, _ = self._to_refresh.popitem(last=False)
+                    led.refresh()
+                else:
+                    member, _ = self._to_retry.popitem(last=False)
+                    if not member.is_closed:
+                        member.retry()
+        finally:  # also after an exception, because `_refresh` takes waiting work to be scheduled
+            if self._to_refresh or self._to_retry:
                 asyncio.get_running_loop().call_soon(self._refresh_some)
-                return
-            if self._to_refresh:
-                led, _ = self._to_refresh.popitem(last=False)
-                led.refresh()
-            else:
-                member, _ = self._to_retry.popitem(last=False)
-                if not member.is_closed:
-                    member.retry()
 
     def end_waits(self) -> None:
         """Answers all waiting members."""

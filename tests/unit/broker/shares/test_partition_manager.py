@@ -595,3 +595,17 @@ async def test_new_settings_reach_all_share_partitions_in_several_time_slices(it
     await waits(taking)
     assert [led.settings.share_delivery_count_limit for led in it.share_manager.partitions] == [9, 9]
     taking.cancel()
+
+
+@pytest.mark.interpreted
+@with_share_leader()
+async def test_a_refresh_that_raises_does_not_stop_the_later_ones(it: ShareLeader) -> None:
+    taking = take(it.member("worker", it.partition(0), it.partition(1)))
+    await waits(taking)
+    with patch.object(LedPartition, "refresh", side_effect=RuntimeError), pytest.raises(RuntimeError):
+        it.share_manager.refresh_all()
+
+    it.configure(share_delivery_count_limit=9)
+    await waits(taking)
+    assert [led.settings.share_delivery_count_limit for led in it.share_manager.partitions] == [9, 9]
+    taking.cancel()
