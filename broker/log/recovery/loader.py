@@ -423,7 +423,7 @@ class LogLoader:
             segment.summary_read(summary)
             self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)
             self._aborts_loaded.add(segment.base_offset)
-            if summary.size != segment.size:
+            if summary.size != segment.size or not summary.has_epochs_from(self._start):
                 return False
             segment.offset_index.expect(summary.index_size, summary.index_checksum)
             segment.time_index.expect(summary.time_index_size, summary.time_index_checksum)
@@ -440,8 +440,10 @@ class LogLoader:
         if segment.summary is not None:  # `_use_summary` has found that the files do not fit it
             return None
         summary = self._check.trusted_front(segment, following)
-        states = None if summary is None else self._snapshots.read_at(summary.end_offset)
-        if summary is None or states is None:
+        if summary is None or not summary.has_epochs_from(self._start):
+            return None
+        states = self._snapshots.read_at(summary.end_offset)
+        if states is None:
             return None
         try:
             segment.resume_indexes(summary)

@@ -54,6 +54,15 @@ class SegmentSummary(NamedTuple):
     def version(self) -> StateVersion:
         return StateVersion(self.generation, self.cleaned_by)
 
+    def has_epochs_from(self, log_start_offset: int) -> bool:
+        """Returns True if it has the leader epoch of each of its offsets from `log_start_offset` on.
+
+        A summary lacks the epochs below the log start of its time. The log may begin earlier now, because a crash
+        came before that log start was stored, or because a repair has lowered it.
+        """
+        known_from = self.epochs[0].start_offset if self.epochs else self.end_offset
+        return known_from <= max(self.base_offset, log_start_offset)
+
     def encode(self) -> bytes:
         """Returns the bytes of the file."""
         fields = _FIELDS.pack(_VERSION, self.topic_id.bytes, *self[1:-1])

@@ -14,6 +14,7 @@ from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.log.recovery.segment_recovery import SegmentRecovery
 from klamm.broker.log.recovery.start_table import DamageFacts, Facts, Verdict, decide
 from klamm.broker.log.segments.index_file import IndexFile
+from klamm.broker.log.segments.segment_summary import SegmentSummary
 from klamm.broker.log.segments.transaction_index import TransactionIndex
 from simulator.mutants.mutant import LIVENESS, Mutant, Replace, rewrite
 
@@ -92,6 +93,17 @@ MUTANTS: Final = (
         (40, 14, 18),
         (rewrite(FileCheck, "trusted_front", (" and not has_other_last_batch(segment, summary)", "")),),
         damage=("copies",),
+    ),
+    Mutant(
+        "summary_trusted_without_its_epochs",
+        "A start trusts a summary that was written while the log began later than it does now.",
+        "Records whose deletion was lost get the leader epoch of their neighbours, and seem damaged or diverged.",
+        (40, 14),
+        (
+            rewrite(
+                SegmentSummary, "has_epochs_from", ("known_from <= max(self.base_offset, log_start_offset)", "True")
+            ),
+        ),
     ),
     Mutant(
         "front_index_believed",

@@ -309,3 +309,42 @@ def test_a_start_finds_the_only_batch_that_has_a_producer(position: int) -> None
     expected = described(log)
     disk.crash()
     assert described(reopened(disk, CONFIG)) == expected
+
+
+@pytest.mark.mutant("summary_trusted_without_its_epochs")
+@pytest.mark.parametrize("stop", ["kill", "power cut"])
+@pytest.mark.parametrize("has_checkpoint", [True, False])
+@pytest.mark.parametrize("is_rolled", [True, False])
+@pytest.mark.parametrize(("deleted_below", "start"), [(25, 0), (25, 15), (25, 25), (170, 0), (170, 25)])
+def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
+    deleted_below: int, start: int, is_rolled: bool, has_checkpoint: bool, stop: str
+) -> None:
+    """The first segment's summary has all its epochs. The second one lacks those that were deleted at its time."""
+    disk = CountingDisk()
+    log = new_log(disk, CONFIG)
+    for epoch, count in enumerate([10, 10, FRONT_BATCHES]):
+        for _ in range(count):
+            append(log, epoch=epoch)
+        if epoch == 0:
+            log.roll(0)
+    kept = log.epoch_cache.between(start, log.log_end_offset)
+    log.advance_log_start_to(Offset(deleted_below))
+    log.summarize_if_due()
+    if is_rolled:
+        log.roll(0)
+    append(log, epoch=3)
+    end_offset = log.log_end_offset
+    written = content(log)
+    if stop == "power cut":
+        log.flusher.flush_now(end_offset)
+    disk.crash()
+    if not has_checkpoint:
+        del disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"]
+
+    recovery_point = 0 if stop == "kill" else end_offset
+    for _ in range(2):
+        log = reopened(disk, CONFIG, kept_power=stop == "kill", recovery_point=recovery_point, log_start_offset=start)
+        assert log.epoch_cache.entries == (*kept, (3, end_offset - 1))
+        assert content(log).endswith(written)
+        assert (log.log_start_offset, log.shortening) == (start, None)
+        disk.crash()
