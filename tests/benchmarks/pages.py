@@ -15,7 +15,7 @@ from benchmarks import network_table
 from benchmarks.builds import COMPILED, FOLDER
 from benchmarks.charts import Bar, Panel, bar_chart, grid_of_charts
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult, load, number, save, spread
-from benchmarks.rows import everyday, ordinary, scaling
+from benchmarks.rows import everyday, ordinary, scaling, service
 from benchmarks.table import BY_KEY, EVERYDAY, ORDINARY, SETS
 from harness.repository import ROOT
 
@@ -122,6 +122,8 @@ def publish(results: Results) -> None:
             write_scaling(SCALING, results)
         elif results.keys() == set(SETS["ordinary"]):
             write_ordinary(PERFORMANCE, results)
+        elif results.keys() == set(SETS["services"]):
+            write_services(PERFORMANCE, results)
         elif results.keys() == {"network"}:
             write_network(NETWORK, results["network"])
         else:
@@ -231,6 +233,20 @@ def write_ordinary(page: Path, results: Results) -> None:
     first = results[ORDINARY[0].key]
     conditions = f"Medians of {_rounds(first.rounds)}, {_conditions(first)}."
     _replace(page, f"ordinary, {first.environment['build']}", [_table(head, lines), conditions])
+
+
+def write_services(page: Path, results: Results) -> None:
+    """Writes the tables on services. :raises IncompleteError: a row has failed."""
+    _refuse_failures(results)
+    figures = {name: samples[KLAMM] for result in results.values() for name, samples in result.figures.items()}
+    measures = (service.SHARE, service.CALLS, service.AFTER_STOP, service.AFTER_REBALANCE)
+    lines = [
+        (title, *(spread(figures.get(service.figure(workload, measure), ())) for measure in measures))
+        for workload, title in service.WORKLOADS.items()
+    ]
+    first = results["service-uneven"]
+    conditions = f"Medians (lowest..highest) of {_rounds(first.rounds)}, {_conditions(first)}."
+    _replace(page, "services", [_table(("work", *measures), lines), conditions])
 
 
 def write_network(page: Path, result: RowResult) -> None:

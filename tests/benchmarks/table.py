@@ -123,6 +123,10 @@ TABLES: Final = (
     _klamm_only("scan", "a topic into polars, against two poll loops", tables.scan, 0),
     _klamm_only("write", "a polars frame into a topic, against a produce loop", tables.write, 0),
 )
+SERVICES: Final = (
+    _klamm_only("service-uneven", "a service on six kinds of uneven work", service.uneven, 1, alone=True),
+    _klamm_only("service-rebalance", "the calls that a rebalance repeats", service.rebalance, 1, alone=True),
+)
 ROWS: Final = (
     *COMPARISON,
     *EVERYDAY,
@@ -132,6 +136,7 @@ ROWS: Final = (
     _klamm_only("typed", "pydantic events, beside confluent-kafka", typed_events.beside_confluent, 0),
     _klamm_only("service", "a service with concurrency=50, against 1", service.concurrency, 3, alone=True),
     _klamm_only("service-faults", "the same with a hot key, and with failures", service.faults, 3, alone=True),
+    *SERVICES,
     _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
     _klamm_only("django", "Django's tasks, beside RQ and Celery", django.beside_rq_and_celery, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
@@ -171,6 +176,7 @@ SETS: Final = {
             "everyday": EVERYDAY,
             "ordinary": ORDINARY,
             "share": SHARE,
+            "services": SERVICES,
             "tables": TABLES,
             "bucket": BUCKET,
             "costs": COSTS,

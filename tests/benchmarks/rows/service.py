@@ -1,14 +1,33 @@
-"""Services that handle many records at once. docs/use/service.md refers to these rows."""
+"""Services that handle many records at once. docs/use/service.md and the performance page refer to these rows."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from benchmarks import loads
 from benchmarks.row import RATE, Sample, Work
 
 FAULTS: Final = {"hot": "a hot key", "once": "1 % fail once", "always": "1 % always fail"}
+WORKLOADS: Final = {
+    "even": "even",
+    "tail": "one call in 100 takes 30 s",
+    "runs": "ten records in a row have one key",
+    "flaky": "one record in 100 fails once",
+    "bad": "one record in 100 raises `BadRecordError`",
+    "limited": "the API allows 20 calls a second",
+}
+INTERRUPTED_WORKLOADS: Final = ("even", "runs")
+SHARE: Final = "share of the ideal rate"
+CALLS: Final = "successful calls for each record"
+AFTER_STOP: Final = "repeated after a stop"
+AFTER_REBALANCE: Final = "repeated after a rebalance"
+_SECONDS: Final = 60
+
+
+def figure(workload: str, measure: str) -> str:
+    """Returns the name of a figure of the rows with uneven work."""
+    return f"{workload}: {measure}"
 
 
 def concurrency(work: Work) -> Iterator[Sample]:
@@ -28,6 +47,32 @@ def faults(work: Work) -> Iterator[Sample]:
         rate, calls = _serve(work, fault, work.count(1000), 50)
         yield Sample(name, rate, RATE)
         yield Sample(f"{name}, calls for each record", calls, "times")
+
+
+def uneven(work: Work) -> Iterator[Sample]:
+    """Six services with a `transactional_id` and `concurrency=50` run side by side for a minute, each on six
+    partitions, and are then stopped cleanly. A call takes 0.5 to 1.5 s. The ideal rate is 50 divided by the mean time
+    of a call, or the API's limit. A call that has succeeded but has no committed result counts as repeated."""
+    for workload, (share, calls, _, uncommitted) in _serve_side_by_side(work, WORKLOADS, copies=1):
+        yield Sample(figure(workload, SHARE), share, "times")
+        yield Sample(figure(workload, CALLS), calls, "times")
+        yield Sample(figure(workload, AFTER_STOP), uncommitted, "calls")
+
+
+def rebalance(work: Work) -> Iterator[Sample]:
+    """A second copy joins such a service after half a minute. Both go on for half a minute after its first call, and
+    count the calls for records that had succeeded before."""
+    for workload, (_, _, repeated, _) in _serve_side_by_side(work, INTERRUPTED_WORKLOADS, copies=2):
+        yield Sample(figure(workload, AFTER_REBALANCE), repeated, "calls")
+
+
+def _serve_side_by_side(work: Work, workloads: Iterable[str], *, copies: int) -> Iterator[tuple[str, list[float]]]:
+    commands = {}
+    for workload in workloads:
+        topics = (work.topic(), work.topic(partitions=1), work.topic(partitions=1))
+        arguments = (work.klamm.sdk_servers, *topics, workload, work.times(_SECONDS), copies)
+        commands[workload] = loads.program("uneven_service", *arguments, python=work.python)
+    return zip(commands, loads.run_together(commands.values()), strict=True)
 
 
 def _serve(work: Work, fault: str, count: int, at_once: int) -> list[float]:

@@ -12,7 +12,7 @@ from benchmarks import network_table, pages, results
 from benchmarks.__main__ import parse_arguments
 from benchmarks.network_faults import RATE, READ, SETUPS, TUNED, UNRECOVERED, WRITE
 from benchmarks.results import BEFORE, KAFKA, KLAMM, RowResult
-from benchmarks.rows import ordinary
+from benchmarks.rows import ordinary, service
 from benchmarks.table import SETS
 from harness.network.clients import CONFLUENT, SDK
 
@@ -91,6 +91,18 @@ def test_ordinary_programs_are_published_for_each_build_without_the_earlier_comm
         result = replace(start, figures=figures, environment={**start.environment, "build": build})
         pages.write_ordinary(page, dict.fromkeys(SETS["ordinary"], result))
     assert page.read_text().index("| 40 | 20 | **0.50** |") < page.read_text().index("| 10 | 20 | 2 |")
+
+
+def test_the_table_of_services_has_a_line_for_each_workload(page: Path) -> None:
+    start = results.load(page.with_suffix(".json"))["start"]
+    measured = {key: replace(start, figures={}) for key in SETS["services"]}
+    for workload in service.WORKLOADS:
+        for measure, value in ((service.SHARE, 0.9), (service.CALLS, 1.01), (service.AFTER_STOP, 3)):
+            measured["service-uneven"].add(service.figure(workload, measure), "", KLAMM, value)
+    measured["service-rebalance"].add(service.figure("even", service.AFTER_REBALANCE), "", KLAMM, 0)
+    pages.write_services(page, measured)
+    assert "| even | 0.9 | 1.01 | 3 | 0 |" in page.read_text()
+    assert page.read_text().count("| 0.9 | 1.01 | 3 |") == len(service.WORKLOADS)
 
 
 @pytest.mark.parametrize(
