@@ -542,6 +542,10 @@ class Partition:
 
     def _must_wait_to_cut(self, offset: Offset, leader_start_offset: Offset) -> bool:
         """Returns True if `_remove_diverged_records` needs a new checkpoint, which must not hold up the event loop."""
+        if offset >= self.log.log_end_offset:
+            # Only the log start and the epochs change. With the new log start, the leader would accept this position
+            # and never repeat its answer, so both must change in one step.
+            return False
         if offset == leader_start_offset and not self._must_copy_again(offset):
             self._high_watermark = max(self._high_watermark, offset)
             self.log.begin_to_hide_below(offset)
