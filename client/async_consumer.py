@@ -29,7 +29,9 @@ from .consumer_record import K, V
 from .producer import AsyncProducer
 from .service.loop import ServiceLoop
 from .service.options import RunOptions
+from .service.serial_loop import SerialLoop
 from .service.signals import stopped_by_signals
+from .service.window_loop import WindowLoop
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 Result = TypeVar("Result")
@@ -188,15 +190,12 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         task: _Task = None,
         *,
         raw: bool = False,
-        evenly: bool = False,
     ) -> Polled:
         core = self._of_core()
         caller = core.callers.for_read(task or asyncio.current_task())
         records_max = self._records_max(max_records)
 
         async def take() -> Polled:
-            if evenly:
-                return core.fetched.take_evenly(caller, records_max)
             if raw or core.deserializer is None:
                 return core.fetched.take(caller, records_max, only)
             if core.deserializer.is_async:
@@ -252,7 +251,8 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         records stay uncommitted.
 
         :param concurrency: how many records may be handled at once, each in its own task. Records with the same
-            partition and key are handled one after the other, in order. `max_poll_records` also limits this number.
+            partition and key are handled one after the other, in order. With more than 1 and a transaction, results
+            are held until their record can be committed, so `send_and_wait` returns no offset.
         :raises IllegalStateError: the handler has not awaited a send
         """
         options = RunOptions(
@@ -265,9 +265,44 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             is_async=True,
             concurrency=concurrency,
         )
-        # A single partition may have too few keys to keep all tasks busy.
-        take = partial(self._take, evenly=concurrency != 1)
-        service = ServiceLoop(self._readable_core(), self._group("run"), take, options)
+        await self._run_service(options)
+
+    async def run_batches(
+        self,
+        handler: Callable[[list[ConsumerRecord[V, K]]], object],
+        producer: AsyncProducer | None = None,
+        *,
+        max_records: int = 500,
+        dead_letter_topic: str | None = None,
+        attempts: int = 9,
+        retry_backoff_ms: int = 100,
+        max_consecutive_failures: int = 10,
+    ) -> None:
+        """Awaits `handler` for lists of records and commits them, as `Consumer.run_batches` does.
+
+        :raises IllegalStateError: the handler has not awaited a send
+        """
+        options = RunOptions(
+            handler,
+            producer,
+            dead_letter_topic,
+            attempts,
+            retry_backoff_ms,
+            max_consecutive_failures,
+            is_async=True,
+            takes_lists=True,
+            max_records=max_records,
+        )
+        await self._run_service(options)
+
+    async def _run_service(self, options: RunOptions) -> None:
+        core = self._readable_core()
+        group = self._group("run")
+        service: ServiceLoop
+        if options.concurrency == 1:
+            service = SerialLoop(core, group, self._take, options)
+        else:
+            service = WindowLoop(core, group, self._membership, options)
         try:
             with stopped_by_signals(service.stop):
                 await self._drive(service.steps())

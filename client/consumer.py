@@ -44,8 +44,8 @@ from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .producer import Producer
 from .serialization.conversion import refuse_async
-from .service.loop import ServiceLoop
 from .service.options import RunOptions
+from .service.serial_loop import SerialLoop
 from .service.signals import stopped_by_signals
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
@@ -170,7 +170,54 @@ class Consumer(ConsumerBase, Generic[V, K]):
         options = RunOptions(
             handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=False
         )
-        service = ServiceLoop(self._readable_core(), self._group("run"), self._take, options)
+        self._run_service(options)
+
+    def run_batches(
+        self,
+        handler: Callable[[list[ConsumerRecord[V, K]]], object],
+        producer: Producer | None = None,
+        *,
+        max_records: int = 500,
+        dead_letter_topic: str | None = None,
+        attempts: int = 9,
+        retry_backoff_ms: int = 100,
+        max_consecutive_failures: int = 10,
+    ) -> None:
+        """Runs a service as `run` does, but calls `handler` with lists of records.
+
+        That method describes the other parameters and errors. A list has the records that have arrived, in the order of
+        each partition, and is never empty. A record that cannot be deserialized is left out, and becomes a dead letter.
+
+        Example:
+
+            from klamm.client import Consumer
+
+            def store(records):
+                print("storing", len(records), "orders")
+                orders.wakeup()  # a real service goes on until it gets a signal
+
+            with Consumer("orders", group_id="archive", auto_offset_reset="earliest") as orders:
+                orders.run_batches(store, max_records=1000)
+
+        :param handler: does the work for a list. After a `RetriableError`, it is called with these records again. After
+            another error, it is called with smaller lists, until the record at fault is alone and uses up its attempts.
+        :param max_records: the most records in one list. The service does not wait for a list to fill.
+        """
+        options = RunOptions(
+            handler,
+            producer,
+            dead_letter_topic,
+            attempts,
+            retry_backoff_ms,
+            max_consecutive_failures,
+            is_async=False,
+            takes_lists=True,
+            max_records=max_records,
+        )
+        self._run_service(options)
+
+    def _run_service(self, options: RunOptions) -> None:
+        service = SerialLoop(self._readable_core(), self._group("run"), self._take, options)
         try:
             with stopped_by_signals(service.stop):
                 self._drive(service.steps())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Any, Final, Generic, Self, Unpack, cast
@@ -278,6 +279,8 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         self._serializer = self._config.serializer
         self._core: ProducerCore | None = None
         self._transactions: Transactions | None = None
+        # While a concurrent service uses the producer, this gets the serialized records in place of `_append`.
+        self._route: Callable[..., Awaitable[AsyncDeliveryFuture]] | None = None
 
     async def start(self) -> None:
         """Starts the producer on the running event loop. After `stop`, it starts again, also on another loop.
@@ -341,9 +344,10 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
                 await find_inbox(core.cluster, topic, self._config.max_block_ms)
-        future = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
-        if future is not None:
-            return cast("AsyncDeliveryFuture", future)
+        if self._route is None:
+            future = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+            if future is not None:
+                return cast("AsyncDeliveryFuture", future)
         return await self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
 
     async def _send_bytes(
@@ -356,6 +360,19 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         timestamp_ms: int | None = None,
     ) -> AsyncDeliveryFuture:
         """Sends a record as it is, whatever serializers or types the producer has."""
+        send = self._route or self._append
+        return await send(topic, value, key, headers, partition, timestamp_ms)
+
+    async def _append(
+        self,
+        topic: str,
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers | None,
+        partition: int | None,
+        timestamp_ms: int | None,
+    ) -> AsyncDeliveryFuture:
+        """Adds a record to a batch, as soon as its topic is known and there is memory for it."""
         core = self._started()
         deadline_ms = core.cluster.clock.monotonic_ms() + self._config.max_block_ms
         while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
@@ -380,6 +397,9 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         at: datetime | None = None,
     ) -> RecordMetadata:
         """Sends a record and waits until it is written. It has the same parameters as `AsyncProducer.send`.
+
+        In a service with `concurrency` and transactions, it returns at once, and the offset is -1. The record is
+        written when the service commits.
 
         :return: the partition, offset and timestamp that the record has got
         :raises KafkaError: `send` has refused the record, or its delivery has failed

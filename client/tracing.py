@@ -112,9 +112,10 @@ def _begin_send(producer: Any, topic: str, headers: Iterable[tuple[str, bytes | 
 def _end_send(span: Span, outcome: RecordMetadata | KafkaError) -> None:
     if isinstance(outcome, KafkaError):
         _fail(span, outcome)
-    else:
+    elif outcome.partition >= 0:  # a result that a service holds has no place yet
         span.set_attribute("messaging.destination.partition.id", str(outcome.partition))
-        span.set_attribute("messaging.kafka.offset", outcome.offset)
+        if outcome.offset >= 0:
+            span.set_attribute("messaging.kafka.offset", outcome.offset)
     span.end()
 
 
@@ -218,6 +219,25 @@ def _processing(consumer: Any, record: ConsumerRecord) -> Iterator[Span]:
             span.end()
 
 
+def _processing_list(consumer: Any, records: list[ConsumerRecord]) -> AbstractContextManager[Span]:
+    """Returns the span for the work on a list. It can have only one parent, so it links to the senders instead."""
+    topics = {record.topic for record in records}
+    topic = topics.pop() if len(topics) == 1 else None
+    attributes = _attributes(
+        "process",
+        "process",
+        consumer,
+        messaging_destination_name=topic,
+        messaging_consumer_group_name=consumer._config.group_id,
+    )
+    attributes["messaging.batch.message_count"] = len(records)
+    contexts = (propagate.extract(record.headers, context.Context(), _GETTER) for record in records)
+    senders = (trace.get_current_span(sent_in).get_span_context() for sent_in in contexts)
+    links = [Link(sender) for sender in senders if sender.is_valid]
+    name = "process" if topic is None else f"process {topic}"
+    return _tracer.start_as_current_span(name, kind=SpanKind.CONSUMER, attributes=attributes, links=links)
+
+
 class _LoopSpan:
     """The span of a loop's current record. It lasts until the loop asks for another record or drops its iterator.
 
@@ -295,6 +315,32 @@ def _may_wrap(handler: object) -> bool:
     return callable(handler) and not inspect.isgeneratorfunction(handler) and not inspect.isasyncgenfunction(handler)
 
 
+def _traced(handler: Callable[[Any], object], span_for: Callable[[Any], AbstractContextManager[Span]]) -> Any:
+    """Returns a handler for a blocking service that runs in a span."""
+
+    @wraps(handler)
+    def traced(work: object) -> object:
+        with span_for(work):
+            return handler(work)
+
+    return traced if _may_wrap(handler) and not inspect.iscoroutinefunction(handler) else handler
+
+
+def _traced_async(handler: Callable[[Any], object], span_for: Callable[[Any], AbstractContextManager[Span]]) -> Any:
+    """Returns a handler for an asyncio service that runs in a span."""
+
+    @wraps(handler)
+    async def traced(work: object) -> None:
+        with span_for(work):
+            result = handler(work)
+            if inspect.isawaitable(result):
+                result = await result
+            while inspect.iscoroutine(result):  # as after `return producer.send(...)`
+                result = await result
+
+    return traced if _may_wrap(handler) else handler
+
+
 class Consumer(PlainConsumer[V, K]):
     """A `klamm.client.Consumer` with a span `process <topic>` for each record of `run` or of a `for` loop.
 
@@ -308,14 +354,21 @@ class Consumer(PlainConsumer[V, K]):
 
         :param options: the keyword arguments of that method, such as `dead_letter_topic`
         """
+        super().run(_traced(handler, self.processing), producer, **options)
 
-        @wraps(handler)
-        def traced(record: ConsumerRecord[V, K]) -> object:
-            with self.processing(record):
-                return handler(record)
+    def run_batches(
+        self,
+        handler: Callable[[list[ConsumerRecord[V, K]]], object],
+        producer: PlainProducer | None = None,
+        **options: Any,
+    ) -> None:
+        """Runs a service as `klamm.client.Consumer.run_batches` does, with a span for each call of the handler.
 
-        may_wrap = _may_wrap(handler) and not inspect.iscoroutinefunction(handler)
-        super().run(traced if may_wrap else handler, producer, **options)
+        The span links to the spans that sent its records.
+
+        :param options: the keyword arguments of that method, such as `max_records`
+        """
+        super().run_batches(_traced(handler, partial(_processing_list, self)), producer, **options)
 
     def processing(self, record: ConsumerRecord) -> AbstractContextManager[Span]:
         """Returns a context manager in which all spans belong to the record, including those of other libraries.
@@ -351,17 +404,21 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
         :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
         :param options: the keyword arguments of that method, such as `dead_letter_topic` and `concurrency`
         """
+        await super().run(_traced_async(handler, self.processing), producer, **options)
 
-        @wraps(handler)
-        async def traced(record: ConsumerRecord[V, K]) -> None:
-            with self.processing(record):
-                result = handler(record)
-                if inspect.isawaitable(result):
-                    result = await result
-                while inspect.iscoroutine(result):  # as after `return producer.send(...)`
-                    result = await result
+    async def run_batches(
+        self,
+        handler: Callable[[list[ConsumerRecord[V, K]]], object],
+        producer: PlainAsyncProducer | None = None,
+        **options: Any,
+    ) -> None:
+        """Runs a service as `klamm.client.AsyncConsumer.run_batches` does, with a span for each call of the handler.
 
-        await super().run(traced if _may_wrap(handler) else handler, producer, **options)
+        The span links to the spans that sent its records.
+
+        :param options: the keyword arguments of that method, such as `max_records`
+        """
+        await super().run_batches(_traced_async(handler, partial(_processing_list, self)), producer, **options)
 
     def processing(self, record: ConsumerRecord) -> AbstractContextManager[Span]:
         """Returns a context manager in which all spans belong to the record, including those of other libraries.

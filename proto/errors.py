@@ -16,6 +16,7 @@ The numbers are Kafka's (https://kafka.apache.org/protocol#protocol_error_codes)
 
 from __future__ import annotations
 
+from datetime import timedelta
 from enum import IntEnum
 from typing import Any, ClassVar, Final
 
@@ -202,10 +203,25 @@ ERROR_TABLE: Final[dict[ErrorCode, type[KafkaError]]] = {}
 
 
 class RetriableError(KafkaError):
-    """The same call may succeed later."""
+    """The same call may succeed later.
+
+    The handler of a service can raise it too, to have its record tried again without using up an attempt.
+    """
 
     retriable = True
     grpc_status = "UNAVAILABLE"
+    retry_after: float | timedelta | str | None = None
+
+    def __init__(self, *args: object, retry_after: float | timedelta | str | None = None) -> None:
+        """Creates the error.
+
+        :param args: the message
+        :param retry_after: the shortest pause before a service tries the record again: seconds, a timedelta, or the
+            text of an HTTP header `Retry-After`. Text that is neither a number nor a date is ignored.
+        """
+        super().__init__(*args)
+        if retry_after is not None:
+            self.retry_after = retry_after
 
 
 class KafkaTimeoutError(RetriableError):

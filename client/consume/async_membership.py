@@ -84,6 +84,10 @@ class AsyncMembership:
             async with asyncio.timeout(min(max(seconds, _WAIT_S_MIN), _WAIT_S_MAX)):
                 await self._changed.wait()
 
+    def wake(self) -> None:
+        """Ends the current `wait` of all tasks."""
+        self._changed.set()
+
     async def wait_for_partitions(self, caller: Caller, timeout_ms: float) -> None:
         """Waits until the consumer has its partitions and their positions, or until the time is over."""
         core = self._core

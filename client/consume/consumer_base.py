@@ -126,6 +126,15 @@ class ConsumerBase:
             raise IllegalStateError("transaction: the consumer needs a group_id to have committed offsets")
         return reads
 
+    def stalled_seconds(self) -> float:
+        """Returns how long the service of `run` or `run_batches` has been stuck. Any thread can call it.
+
+        That is the longest time, in seconds, for which one of its partitions has had records in progress and no commit.
+        It is 0 if the service has committed everything that it has read, or if none is running.
+        """
+        measure = None if self._core is None else self._core.stalled_seconds
+        return 0.0 if measure is None else measure()
+
     def wakeup(self) -> None:
         """Ends the current or the next read with a WakeupError. It can be called from any thread."""
         core = self._of_core()

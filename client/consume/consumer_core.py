@@ -64,6 +64,7 @@ class ConsumerCore:
         self.woken = False  # True after a call of wakeup()
         self.was_read = False
         self.runs_service = False
+        self.stalled_seconds: Callable[[], float] | None = None  # set while it runs a service
         self.deserializer = config.deserializer
         self.callers = Callers()
         self.fetcher = Fetcher(config, self.cluster, self.assignment, on_data)

@@ -64,9 +64,9 @@ class FetchedRecords:
         # With the garbage collector running, a poll took 50% longer.
         return without_collector(partial(self._take, caller, records_max, only, hold=False, reader=reader))
 
-    def take_evenly(self, caller: Caller, records_max: int) -> Polled:
+    def take_evenly(self, caller: Caller, records_max: int, only: Only) -> Polled:
         """Returns raw records as `take` does, but gives each partition that has records the same share."""
-        return without_collector(partial(self._take, caller, records_max, (), hold=False, evenly=True))
+        return without_collector(partial(self._take, caller, records_max, only, hold=False, evenly=True))
 
     def take_deserialized(
         self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only = ()

@@ -213,6 +213,11 @@ class PartitionPosition:
         if offset is not None:
             self._return_to(offset, epoch)
 
+    def continue_at(self, offset: int, epoch: int | None, topic_id: UUID | None) -> None:
+        """Skips the uncommitted records that the program still has from an earlier assignment of this partition."""
+        self._return_to(offset, epoch)
+        self.topic_id = topic_id
+
     def _return_to(self, offset: int | None, epoch: int | None) -> None:
         """Moves back to an earlier place in the same log."""
         topic_id = self.topic_id

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Self
 
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
+from ...proto.identifiers import TopicPartition
 from ..network.loop_thread import check_locks, check_loop, on_loop_thread, running_loop
 from ..network.waiter import Waiter
 from ..structs import RecordMetadata
@@ -339,6 +340,23 @@ def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
     future._added = AddedRecord(index, -1)
     future._key_size = future._value_size = future._header_size = -1
     return future
+
+
+def held_future(partition: TopicPartition, loop: asyncio.AbstractEventLoop) -> AsyncDeliveryFuture:
+    """Returns the future of a record that a service holds for a later transaction. It is done, and has no offset."""
+    batch = ProducerBatch(partition, None, 0, 0)
+    batch.done = True
+    batch.loop = loop
+    future = AsyncDeliveryFuture()
+    future._batch = batch
+    future._added = AddedRecord(0, -1)
+    future._key_size = future._value_size = future._header_size = -1
+    return future
+
+
+def shared_its_batch(future: BaseDeliveryFuture) -> bool:
+    """Returns True if the record was sent in one batch with others."""
+    return future._place()[0].record_count > 1
 
 
 def observe(future: BaseDeliveryFuture, observer: Callable[[RecordMetadata | KafkaError], None]) -> None:

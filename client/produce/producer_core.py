@@ -165,9 +165,7 @@ class ProducerCore:
         sticky = None
         if partition is not None:
             if not 0 <= (partition := as_integer(partition)) < known.partition_count:
-                raise IllegalArgumentError(
-                    f"topic {topic!r} has no partition {partition}; its partitions are 0 to {known.partition_count - 1}"
-                )
+                raise _no_such_partition(topic, partition, known.partition_count)
             queue = known.queues[partition]
         elif self._partitioner is not None:
             queue = known.queues[self._ask_partitioner(self._partitioner, key, known)]
@@ -236,6 +234,27 @@ class ProducerCore:
             raise
         self.check_accepts()
         return None
+
+    def check_record(
+        self,
+        topic: str,
+        value: bytes | None,
+        key: bytes | None,
+        headers: Sequence[tuple[str, bytes | None]] | None,
+        partition: Any,
+        timestamp_ms: Any,
+    ) -> None:
+        """Checks a record for a known topic as `try_send` would, without appending it.
+
+        :raises KafkaError: the record is not valid
+        """
+        if timestamp_ms is not None:
+            int(timestamp_ms + 0)
+        check_size(self.config, key, value, _checked_headers(headers or ()))
+        if partition is not None:
+            partition_count = len(self.partitions_for(topic) or ())
+            if not 0 <= as_integer(partition) < partition_count:
+                raise _no_such_partition(topic, partition, partition_count)
 
     def check_accepts(self) -> None:
         """Checks that the producer accepts records.
@@ -357,7 +376,8 @@ class ProducerCore:
         Otherwise a restore between the two could lose that schema, and the sender would not notice that the cluster was
         replaced. See `wait_for_topic` for the errors.
         """
-        self.check_accepts()
+        if not self.runs_service:  # a service can hold results while no transaction is open
+            self.check_accepts()
         await self.wait_for_topic(topic, self.config.max_block_ms)
         self.knows_cluster = True
 
@@ -544,6 +564,12 @@ def check_size(
     if size > limit:
         name = "max_request_size" if limit == config.max_request_size else "buffer_memory"
         raise MessageSizeTooLargeError(f"the record has about {size} bytes, but {name} allows {limit}")
+
+
+def _no_such_partition(topic: str, partition: object, partition_count: int) -> IllegalArgumentError:
+    return IllegalArgumentError(
+        f"topic {topic!r} has no partition {partition}; its partitions are 0 to {partition_count - 1}"
+    )
 
 
 def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:

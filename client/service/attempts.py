@@ -1,8 +1,7 @@
-"""What a service does with one record: it calls the handler, counts failures, and finally writes a dead letter.
+"""What a service does with its records: it calls the handler, counts failures, and finally writes dead letters.
 
-With concurrency, several records can fail at once. The first of them is retried as it would be alone, and the others
-make *early* attempts during its pauses. An outage would use up the attempts of all of them together. So the last
-attempt is never early, and early attempts count only if nothing points to an outage (see `outage_guard.py`).
+If a failure involves several records, the one in the middle becomes a suspect. A serial service ends its lists and
+commits before a suspect, so this halves the records until the guilty one is alone.
 
 The log names only the class of an error, because its message often quotes the record.
 """
@@ -22,9 +21,8 @@ from ..consume.group.rebalance import InUserCode
 from ..network.backoff import client_backoff
 from ..produce.unawaited import WatchedHandler
 from ..structs import ConsumerRecord
-from .failures import TOO_LARGE, Fault, Suspect, Suspects, fault_of
+from .failures import TOO_LARGE, Fault, Suspect, Suspects, asked_pause_ms, fault_of
 from .options import RunOptions
-from .outage_guard import OutageGuard
 
 logger = logging.getLogger(__name__)
 
@@ -39,7 +37,6 @@ class Attempts:
 
     def __init__(self, core: ConsumerCore, options: RunOptions) -> None:
         self.suspects = Suspects()
-        self.guard = OutageGuard(options.max_consecutive_failures)
         self._core = core
         self._clock = core.cluster.clock
         self._options = options
@@ -50,22 +47,26 @@ class Attempts:
             self._deserialize = deserializer.deserialize_async if options.is_async else deserializer.deserialize
         time_limits = {"max_poll_interval_ms": core.config.max_poll_interval_ms}
         producer = options.producer_core()
-        if producer is not None and producer.transactions is not None:
+        if producer is not None and producer.transactions is not None and options.concurrency == 1:
             time_limits["transaction_timeout_ms"] = producer.config.transaction_timeout_ms
         self._time_limit_name = min(time_limits, key=time_limits.__getitem__)
-        self.time_limit_ms = time_limits[self._time_limit_name]
+        self._time_limit_ms = time_limits[self._time_limit_name]
+        self._pauses = client_backoff(
+            core.cluster.random, initial_ms=options.retry_backoff_ms, max_ms=_PAUSE_MS_MAX, patience=1
+        )
 
-    def handle(self, record: ConsumerRecord, began_ms: int) -> Generator[InUserCode, Any, bool]:
-        """Calls the handler, or sends a dead letter. Returns False if a dead letter is needed, but has no topic."""
+    def handle(self, records: Sequence[ConsumerRecord], began_ms: int) -> Generator[InUserCode, Any, int]:
+        """Calls the handler for a single record, or sends its dead letter.
+
+        Returns how many records are done, which is 0 if a dead letter is needed, but has no topic.
+        """
+        [record] = records
         suspect = self.suspects.get(record)
         if suspect is not None:
-            suspect.may_retry_early = False  # until it fails through its own fault again
             suspect.slow_reason = ""
             if suspect.final_error is not None:
                 return (yield from self._give_up(record, suspect))
-        # The handler may change the list of headers, and neither the next attempt nor a dead letter may see that.
-        readable = record._with(record.key, record.value)
-        readable._headers = list(record._headers or ())
+        readable = _copy(record)
         if self._deserialize is not None:
             try:
                 readable = yield InUserCode(self._deserialize, (readable,))
@@ -73,42 +74,90 @@ class Attempts:
                 return (yield from self._give_up(record, self._note_unreadable(record, error)))
         try:
             yield InUserCode(self._handler, (readable,))
-        except Exception as error:
-            self._note_failed_call(record, error, began_ms)
+        except KafkaError as error:
+            self._note_failed_call(records, error, began_ms)
             raise
-        self.guard.handler_succeeded()
-        return True
+        return 1
 
-    def failed(self, failures: Sequence[tuple[ConsumerRecord, Exception]], *, is_early: bool) -> None:
-        """Counts the failures of a round, and then raises an error that is not its record's fault, if there is one."""
-        interruptions = {}
-        for number, (record, error) in enumerate(failures):
-            fault = fault_of(error)
-            if fault is Fault.RECORD:
-                follows_failure = is_early or number > 0
-                self._blame(record, error, is_early=follows_failure)
-            elif fault not in interruptions:
-                self.suspects.add(record)
-                interruptions[fault] = error
-        for fault in (Fault.SETUP, Fault.OUTAGE):
-            if fault in interruptions:
-                raise interruptions[fault]
+    def handle_list(self, records: Sequence[ConsumerRecord], began_ms: int) -> Generator[InUserCode, Any, int]:
+        """Calls the handler with those of the records that can be read, and then sends dead letters for the others.
 
-    def send_failed(self, records: Sequence[ConsumerRecord], error: KafkaError, *, is_early: bool) -> None:
+        Returns how many records are done. If dead letters have no topic, these are the ones before the first of them.
+        """
+        suspect = self.suspects.get(records[0])
+        if suspect is not None:
+            suspect.slow_reason = ""
+            if suspect.final_error is not None:
+                return (yield from self._give_up(records[0], suspect))
+        readable = []
+        unreadable = []
+        for record in records:
+            try:
+                copy = _copy(record)
+                readable.append(copy if self._deserialize is None else (yield InUserCode(self._deserialize, (copy,))))
+            except BadRecordError as error:
+                unreadable.append((record, self._note_unreadable(record, error)))
+                if self._options.dead_letter_topic is None:
+                    break
+        done_count = len(readable)  # the handler may change its list
+        try:
+            if readable:
+                yield InUserCode(self._handler, (readable,))
+        except KafkaError as error:
+            self._note_failed_call(records, error, began_ms)
+            raise
+        for record, suspect in unreadable:
+            done_count += yield from self._give_up(record, suspect)
+        return done_count
+
+    def call_failed(self, records: Sequence[ConsumerRecord], error: Exception) -> None:
+        """Counts the failure of a serial service's call. Raises the error unless a record is at fault."""
+        if fault_of(error) is not Fault.RECORD:
+            self.suspects.add(records[0]).retry_at_ms = self._clock.monotonic_ms() + asked_pause_ms(error)
+            raise error
+        guilty = records[0] if len(records) == 1 else _named_by(error, records)
+        if guilty is not None:
+            self.blame(guilty, error)
+        else:
+            logger.info("batch_failed records=%d error=%s", len(records), type(error).__name__)
+            self._halve(records)
+
+    def send_failed(self, records: Sequence[ConsumerRecord], error: KafkaError) -> None:
         """Notes that a result of one of these records was not stored. Raises the error unless a record is at fault."""
         if len(records) == 1:
-            self.failed([(records[0], error)], is_early=is_early)
+            self.call_failed(records, error)
         elif records and fault_of(error) is Fault.RECORD:
-            # A round ends before a suspect, so this halves the records until the guilty one is alone.
-            self.suspects.add(records[len(records) // 2])
+            self._halve(records)
         else:
             raise error
 
-    def note_duration(self, record: ConsumerRecord, duration_ms: int) -> None:
+    def blame(
+        self, record: ConsumerRecord, error: Exception, *, is_oldest: bool = True, is_isolated: bool = False
+    ) -> Suspect:
+        """Counts a failure as the record's fault. Raises the error if it is that of the record's dead letter.
+
+        `outage_guard.py` explains the last two parameters.
+        """
+        suspect = self.suspects.add(record)
+        if suspect.final_error is None:
+            self._use_attempt(record, suspect, error, is_oldest=is_oldest, is_isolated=is_isolated)
+        elif isinstance(error, TOO_LARGE) and not suspect.is_too_large_to_copy:
+            suspect.is_too_large_to_copy = True
+        else:
+            error.add_note(f"The dead letter for {_address(record)} could not be written.")
+            raise error
+        return suspect
+
+    def note_duration(self, records: Sequence[ConsumerRecord], duration_ms: int) -> None:
         """Counts a call that has taken too long to be committed."""
-        if duration_ms > self.time_limit_ms:
-            reason = f"its handler takes longer than {self._time_limit_name}={self.time_limit_ms}; raise this limit"
-            self._note_slow_call(record, reason)
+        if duration_ms <= self._time_limit_ms:
+            return
+        limit = f"{self._time_limit_name}={self._time_limit_ms}"
+        if len(records) == 1:
+            self._note_slow_call(records[0], f"its handler takes longer than {limit}; raise this limit")
+        else:
+            logger.warning("batch_too_slow records=%d: it took longer than %s; lower max_records", len(records), limit)
+            self._halve(records)
 
     def interrupted(self, records: Sequence[ConsumerRecord], blocked_ms: float) -> None:
         """Notes that these records could not be committed, after the event loop had been blocked for this long."""
@@ -123,40 +172,20 @@ class Attempts:
         for record in records:
             self._note_slow_call(record, reason)
 
-    def committed(self, records: Sequence[ConsumerRecord], offsets: Offsets, waiting: Sequence[ConsumerRecord]) -> None:
-        """Notes that these records were committed with these offsets, and which records still wait."""
+    def committed(self, records: Sequence[ConsumerRecord], offsets: Offsets) -> None:
+        """Notes that these records were committed with these offsets."""
         for record in records:
             suspect = self.suspects.get(record)
-            if suspect is None:
-                self.guard.result_committed()
-            elif suspect.final_error is None:
-                self.guard.result_committed()
-                self._recover(self._failing(waiting))
-            else:
+            if suspect is not None and suspect.final_error is not None:
                 error_name = type(suspect.final_error).__name__
                 logger.warning("dead_letter_written record=%r error=%s", _address(record), error_name)
-                if not suspect.is_bad:
-                    self.guard.dead_letter_committed()
         self.suspects.forget_before(offsets)
 
-    def early_retries(self, records: Sequence[ConsumerRecord]) -> list[tuple[ConsumerRecord, float]]:
-        """Returns those of the records that may make an early attempt, each with the end of its pause."""
-        retries = []
-        for record in records:
-            suspect = self.suspects.get(record)
-            if suspect is not None and suspect.may_retry_early and suspect.attempts + 1 < self._options.attempts:
-                retries.append((record, suspect.retry_at_ms))
-        return retries
+    def check_may_continue(self, record: ConsumerRecord, suspect: Suspect, dead_letters_in_a_row: int) -> None:
+        """Raises the error with which the service must end at this record, if there is one.
 
-    def prepare_retry(self, suspect: Suspect, waiting: Sequence[ConsumerRecord]) -> None:
-        """Decides whether the early attempts count, now that the suspect is the first of the waiting records."""
-        if suspect.final_error is not None or not suspect.early_attempts:
-            return
-        if not self.guard.is_own_fault(suspect.successes_before, len(self._failing(waiting))):
-            suspect.forget_early_attempts()
-
-    def check_may_continue(self, record: ConsumerRecord, suspect: Suspect) -> None:
-        """Raises the error with which the service must end at this record, if there is one."""
+        :param dead_letters_in_a_row: how many records right before this one have used up their attempts
+        """
         error = suspect.final_error
         if error is None:
             if suspect.slow_calls >= _SLOW_CALLS_MAX:
@@ -166,9 +195,12 @@ class Attempts:
             error.add_note(f"The service has stopped at {_address(record)}, because it has no dead_letter_topic.")
             raise error
         limit = self._options.max_consecutive_failures
-        if not suspect.is_bad and self.guard.forbids_dead_letter:
+        if not suspect.is_bad and dead_letters_in_a_row + 1 >= limit:
             error.add_note(f"The service has stopped at {_address(record)}, after max_consecutive_failures={limit}.")
             raise error
+
+    def _halve(self, records: Sequence[ConsumerRecord]) -> None:
+        self.suspects.add(records[len(records) // 2])
 
     def _note_unreadable(self, record: ConsumerRecord, error: BadRecordError) -> Suspect:
         suspect = self.suspects.add(record)
@@ -177,12 +209,9 @@ class Attempts:
         suspect.final_error = error
         return suspect
 
-    def _note_failed_call(self, record: ConsumerRecord, error: Exception, began_ms: int) -> None:
-        if fault_of(error) is Fault.RECORD and self.suspects.get(record) is None:
-            self.suspects.add(record).successes_before = self.guard.successes
-        if isinstance(error, KafkaError) and not error.retriable:
-            # The handler may have found that its transaction has timed out.
-            self.note_duration(record, self._clock.monotonic_ms() - began_ms)
+    def _note_failed_call(self, records: Sequence[ConsumerRecord], error: KafkaError, began_ms: int) -> None:
+        if not error.retriable:  # the handler may have found that its transaction has timed out
+            self.note_duration(records, self._clock.monotonic_ms() - began_ms)
 
     def _note_slow_call(self, record: ConsumerRecord, reason: str) -> None:
         suspect = self.suspects.add(record)
@@ -190,34 +219,17 @@ class Attempts:
             suspect.slow_calls += 1
         suspect.slow_reason = reason
 
-    def _failing(self, records: Sequence[ConsumerRecord]) -> list[Suspect]:
-        suspects = filter(None, map(self.suspects.get, records))
-        return [suspect for suspect in suspects if suspect.may_retry_early]
-
-    def _recover(self, failing: Sequence[Suspect]) -> None:
-        """Lets records retry together when an outage seems to be over. Last attempts would be made one by one."""
-        if self.guard.is_mass_failure(len(failing)):
-            for suspect in failing:
-                suspect.forget_early_attempts()
-
-    def _blame(self, record: ConsumerRecord, error: Exception, *, is_early: bool) -> None:
-        suspect = self.suspects.add(record)
-        if suspect.final_error is None:
-            self._use_attempt(record, suspect, error, is_early=is_early)
-        elif isinstance(error, TOO_LARGE) and not suspect.is_too_large_to_copy:
-            suspect.is_too_large_to_copy = True
-        else:
-            error.add_note(f"The dead letter for {_address(record)} could not be written.")
-            raise error
-
-    def _use_attempt(self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, is_early: bool) -> None:
+    def _use_attempt(
+        self, record: ConsumerRecord, suspect: Suspect, error: Exception, *, is_oldest: bool, is_isolated: bool
+    ) -> None:
+        attempts_max = self._options.attempts
         suspect.is_bad = isinstance(error, BadRecordError)
-        is_last = suspect.is_bad or suspect.attempts + 1 >= self._options.attempts
-        if is_last and is_early and not suspect.is_bad:
-            return
         suspect.attempts += 1
+        suspect.attempts_as_oldest += is_oldest
+        counted = suspect.attempts if is_isolated else suspect.attempts_as_oldest
+        is_last = suspect.is_bad or counted >= attempts_max
         logger.log(
-            logging.INFO if is_early and not is_last else logging.WARNING,  # an outage must not flood the log
+            logging.WARNING if is_oldest or is_last else logging.INFO,  # an outage must not flood the log
             "record_failed record=%r attempt=%d error=%s%s",
             _address(record),
             suspect.attempts,
@@ -227,19 +239,16 @@ class Attempts:
         if is_last:
             suspect.final_error = error
             return
-        if is_early:
-            suspect.early_attempts += 1
-        suspect.may_retry_early = self._options.concurrency > 1
-        backoff = client_backoff(
-            self._core.cluster.random, initial_ms=self._options.retry_backoff_ms, max_ms=_PAUSE_MS_MAX, patience=1
-        )
-        suspect.retry_at_ms = self._clock.monotonic_ms() + backoff.pause_after_ms(suspect.attempts)
+        # A record that has had to wait for its turn gets the same pauses then as it would have had alone.
+        is_late_turn = is_oldest and suspect.attempts >= attempts_max
+        failure_count = suspect.attempts_as_oldest if is_late_turn else suspect.attempts
+        suspect.retry_at_ms = self._clock.monotonic_ms() + self._pauses.pause_after_ms(failure_count)
 
-    def _give_up(self, record: ConsumerRecord, suspect: Suspect) -> Generator[InUserCode, Any, bool]:
+    def _give_up(self, record: ConsumerRecord, suspect: Suspect) -> Generator[InUserCode, Any, int]:
         if self._options.dead_letter_topic is None:
-            return False
+            return 0
         yield self._send_dead_letter(record, suspect)
-        return True
+        return 1
 
     def _send_dead_letter(self, record: ConsumerRecord, suspect: Suspect) -> InUserCode:
         producer = self._options.producer
@@ -258,6 +267,21 @@ class Attempts:
             copy_missing="the record is too large" if suspect.is_too_large_to_copy else "",
         )
         return InUserCode(producer._send_bytes, (self._options.dead_letter_topic, record.value, record.key, headers))
+
+
+def _copy(record: ConsumerRecord) -> ConsumerRecord:
+    """The handler may change the list of headers, and neither the next attempt nor a dead letter may see that."""
+    copy = record._with(record.key, record.value)
+    copy._headers = list(record._headers or ())
+    return copy
+
+
+def _named_by(error: Exception, records: Sequence[ConsumerRecord]) -> ConsumerRecord | None:
+    """Returns the record of a list that the handler has called bad, if it has."""
+    if not isinstance(error, BadRecordError):
+        return None
+    address = (error.topic, error.partition, error.offset)
+    return next((record for record in records if (record.topic, record.partition, record.offset) == address), None)
 
 
 def _address(record: ConsumerRecord) -> str:

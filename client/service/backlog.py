@@ -1,9 +1,8 @@
-"""The records of one poll while a service works through them, and the offsets that it may commit."""
+"""The records of one poll while a serial service works through them, and the offsets that it may commit."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
-from itertools import chain, takewhile
+from itertools import chain
 from typing import Any
 
 from ...proto.errors import CommitFailedError
@@ -11,21 +10,15 @@ from ..consume.assignment import Assignment
 from ..consume.fetched_records import Polled
 from ..consume.group.offset_messages import ConsumedOffset, Offsets
 from ..structs import ConsumerRecord
-from .round import ordering_key
 
 
 class Backlog:
-    """Holds raw records until they are committed.
-
-    Without a transaction, the results of a record can be stored while an earlier record still fails. Such a record no
-    longer waits, but its offset is committed only with that of the earlier one.
-    """
+    """Holds raw records until they are committed, which happens in the order of `waiting`."""
 
     def __init__(self, assignment: Assignment, polled: Polled) -> None:
         self._assignment = assignment
         self._positions = dict(assignment.positions)
         self._uncommitted = dict(polled)
-        self._stored_ids: set[int] = set()
         self.waiting: list[ConsumerRecord] = list(chain.from_iterable(polled.values()))
 
     @property
@@ -39,46 +32,19 @@ class Backlog:
         position = self._assignment.positions.get(partition)
         return position is not None and not position.paused
 
-    def first_of_each_key(self) -> list[ConsumerRecord]:
-        """Returns the waiting records that need not wait for another one."""
-        first_records: dict[Hashable, ConsumerRecord] = {}
-        for record in filter(self.is_active, self.waiting):
-            first_records.setdefault(ordering_key(record), record)
-        return list(first_records.values())
-
-    def committable(self, handled: Sequence[ConsumerRecord]) -> Polled:
-        """Returns the records of each partition up to the first that is neither stored nor among `handled`."""
-        done_ids = self._stored_ids.union(map(id, handled))
-        return {
-            partition: list(takewhile(lambda record: id(record) in done_ids, records))
-            for partition, records in self._uncommitted.items()
-        }
-
-    def remove(self, stored: Sequence[ConsumerRecord], committed: Polled) -> None:
-        """Notes whose results a round has stored, and which records it has committed."""
-        self._stored_ids.update(map(id, stored))
-        self.waiting = [record for record in self.waiting if id(record) not in self._stored_ids]
-        for partition, records in committed.items():
+    def remove(self, count: int) -> None:
+        """Notes that this many of the waiting records were committed."""
+        for partition, records in self._first(count).items():
             self._uncommitted[partition] = self._uncommitted[partition][len(records) :]
+        self.waiting = self.waiting[count:]
 
-    def start_offsets(self) -> Offsets:
-        """Returns where the uncommitted records of each partition begin, as far as that is known."""
-        with self._assignment.lock:
-            return {
-                partition: ConsumedOffset.at(position, *position.checkpoint)
-                for partition, position in self._positions.items()
-                if position.checkpoint is not None
-            }
-
-    def offsets_after(self, committable: Polled) -> Offsets:
-        """Returns the offsets that cover these records, and no others.
+    def offsets_after(self, count: int) -> Offsets:
+        """Returns the offsets that cover this many of the waiting records, and no others.
 
         :raises CommitFailedError: another task has taken partitions from the consumer, for example by closing it
         """
-        last_records = {partition: records[-1] for partition, records in committable.items() if records}
-        is_complete = all(
-            len(committable[partition]) == len(records) for partition, records in self._uncommitted.items()
-        )
+        last_records = {partition: records[-1] for partition, records in self._first(count).items() if records}
+        is_complete = count == len(self.waiting)
         offsets = {}
         with self._assignment.lock:
             for partition, position in self._positions.items():
@@ -95,3 +61,10 @@ class Backlog:
                 else:
                     offsets[partition] = ConsumedOffset.at(position, record.offset + 1, record.leader_epoch)
         return offsets
+
+    def _first(self, count: int) -> Polled:
+        first: Polled = {}
+        for partition, records in self._uncommitted.items():
+            first[partition] = records[:count]
+            count -= len(first[partition])
+        return first

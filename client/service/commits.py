@@ -62,6 +62,13 @@ class PlainCommits:
     async def abort(self) -> None:
         """Withdraws what was sent since `begin`, which only a transaction can do."""
 
+    async def settle(self) -> Offsets:
+        """Ends a failed commit, and returns those of its offsets that were committed after all.
+
+        Plain offsets can simply be committed again, so this returns none.
+        """
+        return {}
+
     def rewind(self) -> None:
         """Moves the consumer back to its last commit."""
         self._reads.undo()
@@ -81,6 +88,12 @@ class TransactionalCommits:
         self._producer = producer
         self._manager = producer.transactions
         self._sent_offsets: Offsets = {}
+        self._is_in_doubt = False  # `settle` has begun to find out whether they were committed
+
+    @property
+    def failure(self) -> KafkaError | None:
+        """The reason why the open transaction can only be aborted, if there is one."""
+        return self._manager.failure
 
     async def take_over(self) -> None:
         await self._reads.take_over_commits()
@@ -117,8 +130,25 @@ class TransactionalCommits:
         if self._manager.has_open:
             await self._manager.abort()
 
+    async def settle(self) -> Offsets:
+        self._is_in_doubt |= self._manager.maybe_committed
+        await self.prepare()
+        if not self._is_in_doubt:
+            return {}
+        # The coordinator of the transaction may have forgotten it, but that of the group knows its effect.
+        sent = self._sent_offsets
+        stored = await self._group.offsets.fetch(sent, self._producer.config.max_block_ms)
+        committed = {
+            partition: entry
+            for partition, entry in sent.items()
+            if partition in stored and stored[partition].offset == entry.offset
+        }
+        self._reads.committed(committed)
+        self._is_in_doubt = False
+        return committed
+
     def rewind(self) -> None:
-        if self._manager.maybe_committed:
+        if self._manager.maybe_committed or self._is_in_doubt:
             self._reads.await_committed(self._sent_offsets)
         else:
             self._reads.undo()

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
 from enum import Enum, auto
 from itertools import takewhile
 from typing import Final
@@ -13,6 +17,7 @@ from ...proto.identifiers import TopicPartition
 from ..consume.group.offset_messages import Offsets
 from ..structs import ConsumerRecord
 
+OUTAGE_PAUSE_MS_MAX: Final = 5000
 TOO_LARGE: Final = (errors.MessageSizeTooLargeError, errors.RecordListTooLargeError)
 _REFUSED_CONTENT: Final = (
     *TOO_LARGE,
@@ -53,6 +58,29 @@ def cause_of(error: BaseException) -> BaseException:
     return error
 
 
+def asked_pause_ms(error: BaseException) -> float:
+    """Returns the pause that a `RetriableError` asks for, or 0.
+
+    A value that cannot be understood counts as none. It comes from another system, and must not cost a dead letter.
+    """
+    cause = cause_of(error)
+    asked = cause.retry_after if isinstance(cause, errors.RetriableError) else None
+    if asked is None:
+        return 0
+    seconds = _seconds_in(asked)
+    return seconds * 1000 if 0 < seconds < math.inf else 0
+
+
+def _seconds_in(retry_after: float | timedelta | str) -> float:
+    if isinstance(retry_after, timedelta):
+        return retry_after.total_seconds()
+    with suppress(TypeError, ValueError):
+        return float(retry_after)
+    with suppress(TypeError, ValueError):  # the header can also have a date (RFC 9110, section 10.2.3)
+        return (parsedate_to_datetime(str(retry_after)) - datetime.now(UTC)).total_seconds()
+    return 0
+
+
 def _own_fault(error: BaseException) -> Fault | None:
     if isinstance(error, _REFUSED_CONTENT):
         return Fault.RECORD
@@ -67,25 +95,26 @@ def _own_fault(error: BaseException) -> Fault | None:
 
 @dataclass(slots=True)
 class Suspect:
-    """A record that was involved in a failure. It gets a commit of its own, so that the next failure repeats no other
-    record, and is known to be this one's.
+    """A record that was involved in a failure.
+
+    In a serial service, a commit ends before it, and its call gets a commit of its own. So the next failure repeats no
+    other call, and is known to be this one's.
     """
 
     attempts: int = 0  # those that have failed through the record's own fault
-    early_attempts: int = 0  # those of them that were made while an earlier record was failing too
-    may_retry_early: bool = False
+    attempts_as_oldest: int = 0  # those of them that count even during an outage (see `outage_guard.py`)
+    outages: int = 0  # the calls that have failed without its fault, in a concurrent service
     retry_at_ms: float = 0
-    successes_before: int = 0  # how many calls of the handler had succeeded when this record first failed
     final_error: Exception | None = None  # set when the record gets no further attempt
     is_bad: bool = False  # a deserializer or the handler has said that it can never succeed
     is_too_large_to_copy: bool = False
     slow_calls: int = 0  # the calls that took so long that they could not be committed
     slow_reason: str = ""  # set if the last call was one of them
 
-    def forget_early_attempts(self) -> None:
-        """Gives the record back the attempts that it would still have without concurrency."""
-        self.attempts -= self.early_attempts
-        self.early_attempts = 0
+    @property
+    def is_singled_out(self) -> bool:
+        """True if a failure is known to be this record's, so that it gets a list of its own."""
+        return self.attempts > 0 or self.slow_calls > 0
 
 
 class Suspects:
@@ -108,9 +137,11 @@ class Suspects:
         """Returns the record's entry, and creates it if necessary."""
         return self._by_identity.setdefault(_identity(record), Suspect())
 
-    def forget(self, record: ConsumerRecord) -> None:
-        """Removes the record's entry, if it has one."""
-        self._by_identity.pop(_identity(record), None)
+    def keep_only(self, partitions: Container[tuple[str, int]]) -> None:
+        """Removes the entries of all other partitions."""
+        for identity in list(self._by_identity):
+            if identity[:2] not in partitions:
+                del self._by_identity[identity]
 
     def forget_before(self, offsets: Offsets) -> None:
         """Removes the entries of the records before these committed offsets."""

@@ -13,12 +13,18 @@ from ..consume.consumer_core import ConsumerCore
 from ..produce.producer_core import ProducerCore
 from ..producer import AsyncProducer, Producer
 
-_MINIMUMS: Final = {"attempts": 1, "retry_backoff_ms": 0, "max_consecutive_failures": 1, "concurrency": 1}
+_MINIMUMS: Final = {
+    "attempts": 1,
+    "retry_backoff_ms": 0,
+    "max_consecutive_failures": 1,
+    "concurrency": 1,
+    "max_records": 1,
+}
 
 
 @dataclass(frozen=True, slots=True)
 class RunOptions:
-    """`Consumer.run` and `AsyncConsumer.run` describe the fields."""
+    """The methods `run` and `run_batches` of both consumers describe the fields."""
 
     handler: Callable[[Any], object]
     producer: Producer | AsyncProducer | None
@@ -28,6 +34,8 @@ class RunOptions:
     max_consecutive_failures: int
     is_async: bool
     concurrency: int = 1
+    takes_lists: bool = False
+    max_records: int = 1  # in one call of the handler
 
     def check(self, consumer: ConsumerCore) -> None:
         """Checks that a service can keep its promises with these arguments.

@@ -1,58 +1,137 @@
-"""Tells an outage of the handler's database from records that can never succeed. Pure.
+"""Tells an outage of the handler's database from records that can never succeed, in a concurrent service. Pure.
 
-Both make the handler fail. But in an outage, no record succeeds in between, or very many fail at once.
+An outage would use up the attempts of all records in the window at once. Two rules keep it from costing more than it
+does without concurrency:
+
+1. Only the failures of the oldest record count, so records become dead letters at the pace of a serial service. The
+   exception is a record that fails in isolation: the one before it has not failed, and since its first failure,
+   successes have far outnumbered the records that are held up by failures.
+2. Dead letters are "in a row" if they follow each other in their partition. They are also in a row if no call has
+   succeeded between them, and as many of the latest records have all failed. Without that last condition, a few
+   hopeless records would end the service merely because the good ones around them have finished sooner.
 """
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from ...proto.identifiers import TopicPartition
+from .window import Entry, Lane, Window
+
+_SUCCESSES_PER_FAILURE: Final = 20
+"""An outage that affects fewer records than one in this many looks like bad data."""
+
+
+@dataclass(frozen=True, slots=True)
+class _FirstFailure:
+    began_ms: float  # of the call
+    successes_before: int  # includes the calls that were running, because they may have begun before an outage
+
 
 class OutageGuard:
-    """Counts the successes and the dead letters of one service. Bad records count as neither."""
+    """Watches the calls of one window. Tell it of a call's end before you tell the window."""
 
-    def __init__(self, max_consecutive_failures: int) -> None:
-        self.successes = 0
+    def __init__(self, window: Window, max_consecutive_failures: int) -> None:
+        self._window = window
         self._limit = max_consecutive_failures
-        self._dead_letters_in_a_row = 0  # in the order of the records
-        self._dead_letters_since_success = 0  # in the order of time; with concurrency, this can be more
+        self._successes = 0
+        self._latest_success = (-1.0, -1)  # when the latest successful call began, and the number of its record
+        self._failing: dict[Entry, _FirstFailure] = {}
+        self._excused: set[Entry] = set()  # their last error was an outage, so nobody waits for their turn
+        self._dead_letters: dict[Entry, bool] = {}  # uncommitted; True if the record has used up its attempts
+        self._committed_in_a_row: dict[TopicPartition, int] = {}
+        # The first calls of the records that have used up their attempts since the last success.
+        self._given_up: deque[tuple[float, int]] = deque(maxlen=max_consecutive_failures)
 
-    def handler_succeeded(self) -> None:
-        """Notes that a call of the handler has returned."""
-        self.successes += 1
-        self._dead_letters_since_success = 0
+    def succeeded(self, entry: Entry) -> None:
+        """Notes that the handler has returned for a running record."""
+        self._successes += 1
+        self._latest_success = max(self._latest_success, (self._window.running[entry], entry.number))
+        self._given_up.clear()
+        self._failing.pop(entry, None)
+        self._excused.discard(entry)
 
-    def result_committed(self) -> None:
-        """Notes that a record was committed whose handler has succeeded, perhaps long ago."""
-        self._dead_letters_in_a_row = 0
+    def failed(self, entry: Entry, began_ms: float) -> None:
+        """Notes a failure that may be the record's own fault."""
+        self._excused.discard(entry)
+        if entry not in self._failing:
+            self._failing[entry] = _FirstFailure(began_ms, self._successes + len(self._window.running) - 1)
 
-    def dead_letter_committed(self) -> None:
-        """Notes that a record was committed which has used up its attempts."""
-        self._dead_letters_in_a_row += 1
-        self._dead_letters_since_success += 1
+    def excused(self, entry: Entry) -> None:
+        """Notes a failure that is known to be an outage."""
+        self._excused.add(entry)
 
-    @property
-    def forbids_dead_letter(self) -> bool:
-        """True if the service must end instead of writing another dead letter."""
-        return self._dead_letters_in_a_row + 1 >= self._limit
+    def gave_up(self, entry: Entry, *, is_bad: bool) -> None:
+        """Notes that a record becomes a dead letter. A bad one counts neither as a success nor as a failure."""
+        first_failure = self._failing.pop(entry, None)
+        self._excused.discard(entry)
+        if not is_bad and first_failure is not None and entry not in self._dead_letters:
+            self._given_up.append((first_failure.began_ms, entry.number))
+        self._dead_letters[entry] = not is_bad
 
-    @property
-    def needs_trial(self) -> bool:
-        """True if only old successes permit another dead letter, so that new records must show if the handler works."""
-        return self._dead_letters_since_success + 1 >= self._limit
+    def committed(self, entries: Iterable[Entry]) -> None:
+        """Notes that these records have left the window, in the order of each partition."""
+        for entry in entries:
+            partition = entry.lane.partition
+            self._failing.pop(entry, None)
+            has_used_attempts = self._dead_letters.pop(entry, None)
+            if has_used_attempts is None:
+                self._committed_in_a_row.pop(partition, None)
+            elif has_used_attempts:
+                self._committed_in_a_row[partition] = self._committed_in_a_row.get(partition, 0) + 1
 
-    def trial_ended(self, failure_count: int) -> None:
-        """Stops trusting the old successes if none of the new records has succeeded, and many have failed."""
-        if self.needs_trial and self.is_mass_failure(failure_count):
-            self._dead_letters_in_a_row = self._dead_letters_since_success
+    def dropped(self, lane: Lane) -> None:
+        """Forgets the records of a partition that have left the window without a commit."""
+        for entry in lane.entries:
+            self._failing.pop(entry, None)
+            self._excused.discard(entry)
+            self._dead_letters.pop(entry, None)
 
-    def is_mass_failure(self, failure_count: int) -> bool:
-        """Returns True if this number of simultaneous failures points to an outage."""
-        return failure_count >= self._limit
+    # --- rule 1 ---------------------------------------------------------------------------------------------------
 
-    def is_own_fault(self, successes_before: int, failure_count: int) -> bool:
-        """Returns True if nothing points to an outage as the reason why the next record has failed so far.
+    def is_oldest(self, entry: Entry) -> bool:
+        """Returns True if no older record is failing, or is running and may still fail."""
+        rivals = (other for group in (self._failing, self._window.running) for other in group)
+        return all(other.number >= entry.number or other in self._excused for other in rivals)
 
-        :param successes_before: what `successes` was when it first failed
-        :param failure_count: how many records are failing, including this one
-        """
-        others_succeed = self.successes > successes_before and not self._dead_letters_in_a_row
-        return others_succeed and not self.is_mass_failure(failure_count)
+    def oldest_failing(self) -> Entry | None:
+        """Returns the record whose turn it is to use up its attempts."""
+        candidates = (entry for entry in self._failing if entry not in self._excused)
+        return min(candidates, key=lambda entry: entry.number, default=None)
+
+    def fails_in_isolation(self, entry: Entry) -> bool:
+        """Returns True if the handler clearly works for other records than this failing one."""
+        if entry.previous in self._failing or self._count_before(entry):
+            return False
+        successes = self._successes - self._failing[entry].successes_before
+        tolerated = successes // _SUCCESSES_PER_FAILURE
+        return len(self._failing) <= tolerated and sum(map(_held_up_by, self._failing)) <= tolerated
+
+    # --- rule 2 ---------------------------------------------------------------------------------------------------
+
+    def dead_letters_in_a_row(self, entry: Entry) -> int:
+        """Returns how many records in a row have used up their attempts before this one."""
+        if entry in self._dead_letters:
+            return 0  # its dead letter was permitted, and is only written again
+        first_calls = [(failure.began_ms, other.number) for other, failure in self._failing.items()]
+        latest_failures = sum(call > self._latest_success for call in (*first_calls, *self._given_up))
+        since_success = len(self._given_up) if latest_failures >= self._limit else 0
+        return max(self._count_before(entry), since_success)
+
+    def _count_before(self, entry: Entry) -> int:
+        count = 0
+        previous = entry.previous
+        while previous is not None:
+            if previous not in self._dead_letters:
+                return count
+            count += self._dead_letters[previous]
+            previous = previous.previous
+        return count + self._committed_in_a_row.get(entry.lane.partition, 0)
+
+
+def _held_up_by(entry: Entry) -> int:
+    """Returns the number of records that wait for a failing one, including itself."""
+    return len(entry.lane.queues.get(entry.record.key) or (entry,))

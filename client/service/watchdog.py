@@ -23,7 +23,7 @@ class Watchdog:
         self._loop = loop
         self._must_stop = must_stop
         self._timer: asyncio.TimerHandle | None = None
-        self._wait: asyncio.Timeout | None = None
+        self._waits: set[asyncio.Timeout] = set()
 
     def start(self) -> None:
         """Schedules the next check."""
@@ -39,17 +39,21 @@ class Watchdog:
 
         :raises KafkaTimeoutError: the service must stop, and `STOP_TIMEOUT_S` has passed
         """
+        wait = asyncio.timeout(None)
         try:
-            async with asyncio.timeout(None) as self._wait:
+            async with wait:
+                self._waits.add(wait)
                 return await call()
         except TimeoutError:
             raise KafkaTimeoutError("the service must stop, and the cluster does not respond") from None
         finally:
-            self._wait = None
+            self._waits.discard(wait)
 
     def _check(self, scheduled_at_s: float) -> None:
         now_s = self._loop.time()
         self.blocked_ms = max(self.blocked_ms, (now_s - scheduled_at_s) * 1000)
-        if self._wait is not None and self._wait.when() is None and self._must_stop():
-            self._wait.reschedule(now_s + STOP_TIMEOUT_S)
+        if self._must_stop():
+            for wait in self._waits:
+                if wait.when() is None:
+                    wait.reschedule(now_s + STOP_TIMEOUT_S)
         self.start()

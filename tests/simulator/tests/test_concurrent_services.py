@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import nullcontext
 from random import Random
+from typing import Any
 
 import pytest
-from klamm.client import BadRecordError, IllegalStateError, RetriableError
+from klamm.client import BadRecordError, ConsumerRecord, IllegalStateError, KafkaTimeoutError, RetriableError
+from klamm.client.produce.transaction_manager import TransactionManager
+from klamm.proto import broker_pb2 as pb
 from simulator.shop import RECORD_BYTES_MAX, Shop, fails_for, in_both_modes, play
 
 pytestmark = pytest.mark.job("sdk")
@@ -56,10 +59,8 @@ def test_the_pauses_of_different_keys_overlap_outside_of_transactions(transactio
         service.start(fails_for(*hopeless), concurrency=50, retry_backoff_ms=1500)
         await service.stop_at(20)
         failed_calls = [order for order in shop.calls if order in hopeless]
-        assert sorted(failed_calls[:3]) == sorted(failed_calls[3:6]) == failed_calls[6:] == hopeless
-        assert {shop.calls.count(order) for order in range(20) if order not in hopeless} == {
-            2 if transactional_id else 1
-        }
+        assert sorted(failed_calls[:3]) == sorted(failed_calls[3:6]) == hopeless
+        assert {shop.calls.count(order) for order in range(20) if order not in hopeless} == {1}
         assert await shop.dead_offsets() == hopeless
 
     play(story)
@@ -93,22 +94,34 @@ def test_an_outage_costs_no_more_dead_letters_than_without_concurrency(
 
 
 @in_both_modes
-def test_a_lasting_outage_ends_it_only_after_each_dead_letter_has_had_its_own_attempts(
-    transactional_id: str | None,
+@pytest.mark.parametrize("good_orders", [0, 300])
+def test_a_lasting_outage_ends_it_no_sooner_than_without_concurrency(
+    transactional_id: str | None, good_orders: int
 ) -> None:
-    async def story(shop: Shop) -> None:
-        await shop.order(range(60), keys=60)
-        service = await shop.service(transactional_id)
-        with pytest.raises(LookupError):
-            await service.start(fails_for(*range(60)), concurrency=50, max_consecutive_failures=4)
-        assert shop.calls[-9:] == [1, 1, 1, 2, 2, 2, 3, 3, 3]
-        assert await shop.dead_offsets() == [0, 1, 2]
+    def seconds_until_the_end(concurrency: int) -> float:
+        failure_times = []
 
-    play(story)
+        async def story(shop: Shop) -> None:
+            async def store(order: int) -> None:
+                await asyncio.sleep(0.01)
+                if order < 12:
+                    failure_times.append(shop.world.loop.time())
+                    raise LookupError
+
+            await shop.order(range(12 + good_orders), keys=1000)
+            service = await shop.service(transactional_id)
+            with pytest.raises(LookupError):
+                await service.start(store, concurrency=concurrency, max_consecutive_failures=4)
+            assert await shop.dead_offsets() == [0, 1, 2]
+
+        play(story)
+        return failure_times[-1] - failure_times[0]
+
+    assert seconds_until_the_end(50) >= 0.8 * seconds_until_the_end(1)  # the pauses vary by a fifth
 
 
 @in_both_modes
-def test_a_stop_finishes_and_commits_what_was_admitted(transactional_id: str | None) -> None:
+def test_a_stop_finishes_and_commits_the_running_calls(transactional_id: str | None) -> None:
     async def story(shop: Shop) -> None:
         async def stop(_: int) -> None:
             service.consumer.wakeup()
@@ -134,7 +147,7 @@ def test_a_cancellation_ends_all_handlers_and_commits_past_none(transactional_id
         task.cancel()
         await asyncio.wait([task])
         assert never.cancelled()
-        assert await shop.committed() == (0 if transactional_id else 4)
+        assert await shop.committed() == 4
 
     play(story)
 
@@ -193,6 +206,7 @@ def test_a_refused_result_is_blamed_on_its_own_record(transactional_id: str | No
         )
         await service.stop_at(8)
         assert await shop.dead_offsets() == [5]
+        assert [shop.calls.count(order) for order in range(8) if order != 5] == [1] * 7
 
     play(story)
 
@@ -279,5 +293,233 @@ def test_a_task_of_a_failed_attempt_adds_no_result_to_the_retry() -> None:
         service.run(lambda _: asyncio.gather(publish(), fail_once()))
         await service.stop_at(1)
         assert await shop.invoices() == [0]
+
+    play(story)
+
+
+def test_hopeless_records_that_are_the_last_ones_left_do_not_end_it() -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            await asyncio.sleep(0.01 if order % 4 else 0.2)
+            if order % 4 == 0:
+                raise TimeoutError
+
+        await shop.order(range(48), keys=48)
+        service = await shop.service("billing-1")
+        service.start(store, concurrency=50, attempts=2)
+        await service.stop_at(48)
+        assert await shop.dead_offsets() == list(range(0, 48, 4))
+
+    play(story)
+
+
+@pytest.mark.job("simulator")
+@pytest.mark.parametrize("limit", ["records", "results"])
+def test_a_key_that_fails_for_ten_minutes_fills_only_the_window_and_other_partitions_go_on(limit: str) -> None:
+    async def story(shop: Shop) -> None:
+        async def store(order: int) -> None:
+            if order == 0 and shop.world.loop.time() < back_at_s:
+                raise RetriableError
+
+        await shop.order(range(500), partition=0, keys=500)
+        service = await shop.service("billing-1", {"buffer_memory": 20_000 if limit == "results" else 1 << 20})
+        back_at_s = shop.world.loop.time() + 600
+        service.start(store, concurrency=2)
+        await asyncio.sleep(10)
+        await shop.order(range(500, 800), partition=1, keys=300)
+        await asyncio.sleep(580)
+        assert await shop.committed() == 300
+        assert len({order for order in shop.calls if order < 500}) == pytest.approx(
+            100 if limit == "results" else 200, abs=2
+        )
+        assert service.consumer.stalled_seconds() == pytest.approx(590, abs=5)
+        await service.stop_at(800)
+        assert sorted(order for order in shop.calls if order) == list(range(1, 800))
+
+    play(story)
+
+
+@pytest.mark.job("simulator")
+@pytest.mark.parametrize("retry_after", [None, 1])
+def test_other_keys_go_on_while_more_keys_than_slots_keep_being_refused(retry_after: int | None) -> None:
+    async def story(shop: Shop) -> None:
+        done = set()
+
+        async def call(order: int) -> None:
+            await asyncio.sleep(0.2)
+            if order < 60:
+                raise RetriableError(retry_after=retry_after)
+            done.add(order)
+
+        await shop.order(range(460), keys=460)
+        service = await shop.service("billing-1")
+        service.start(call, concurrency=50)
+        await asyncio.sleep(20)
+        assert done == set(range(60, 460))
+        await service.stop_at(0)
+        assert await shop.committed() == 0
+
+    play(story)
+
+
+@pytest.mark.parametrize("concurrency", [1, 50])
+def test_a_record_waits_as_long_as_the_other_side_has_asked(concurrency: int) -> None:
+    async def story(shop: Shop) -> None:
+        times = []
+
+        async def call(_: int) -> None:
+            times.append(shop.world.loop.time())
+            if len(times) == 1:
+                raise RetriableError(retry_after=8)
+
+        await shop.order([0])
+        service = await shop.service("billing-1")
+        service.start(call, concurrency=concurrency)
+        await service.stop_at(1)
+        assert times[1] - times[0] == pytest.approx(8, abs=0.2)
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_commit_that_times_out_counts_once_and_repeats_no_call(
+    is_committed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    end = TransactionManager._end
+
+    async def time_out_once(manager: TransactionManager, *, commits: bool) -> None:
+        monkeypatch.undo()
+        if is_committed:
+            await manager._coordinator.call("EndTransaction", commit_request_of(manager))
+        raise KafkaTimeoutError
+
+    def commit_request_of(manager: TransactionManager) -> pb.EndTransactionRequest:
+        ids: dict[str, Any] = {"producer_id": manager.producer_id, "producer_epoch": manager.producer_epoch}
+        return pb.EndTransactionRequest(transactional_id=manager.transactional_id, commits=True, **ids)
+
+    async def story(shop: Shop) -> None:
+        await shop.order(range(8), keys=8)
+        service = await shop.service("billing-1")
+        monkeypatch.setattr(TransactionManager, "_end", time_out_once)
+        service.start(concurrency=50)
+        await shop.world.until(lambda: TransactionManager._end is end, "the commit has timed out")
+        await shop.order([8])
+        await service.stop_at(9)
+        assert shop.calls == await shop.invoices() == list(range(9))
+
+    play(story)
+
+
+@in_both_modes
+def test_a_stop_closes_the_gaps(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order(range(5))
+        await shop.order(range(5, 100), keys=95)
+        service = await shop.service(transactional_id)
+        service.start(lambda _: asyncio.sleep(1), concurrency=10)
+        await shop.world.until(lambda: 5 in shop.calls, "later orders overtake")
+        await service.stop_at(0)
+        assert sorted(shop.calls) == sorted(await shop.invoices()) == list(range(14))
+        assert await shop.committed() == 14
+
+    play(story)
+
+
+@pytest.mark.parametrize("assignor", ["range", "cooperative-sticky"])
+def test_only_a_partition_that_moves_repeats_its_work_behind_a_gap(assignor: str) -> None:
+    async def story(shop: Shop) -> None:
+        async def call(order: int) -> None:
+            if order in (0, 10) and not is_back:
+                raise RetriableError
+
+        is_back = False
+        await shop.order(range(10), partition=0, keys=10)
+        await shop.order(range(10, 20), partition=1, keys=10)
+        copies = []
+        for name in ("billing-1", "billing-2"):
+            copy = await shop.service(name, partition_assignment_strategy=assignor, max_poll_interval_ms=8000)
+            copy.start(call, concurrency=10)
+            copies.append(copy)
+            await asyncio.sleep(3)
+        await shop.world.until(lambda: bool(copies[1].consumer.assignment()), "a partition has moved")
+        is_back = True
+        for copy in copies:
+            await copy.stop_at(20)
+        assert sorted([shop.calls.count(5), shop.calls.count(15)]) == [1, 2]
+        assert sorted(await shop.invoices()) == list(range(20))
+
+    play(story)
+
+
+def test_the_results_of_a_lost_partition_are_dropped_even_if_it_comes_back() -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order(range(3), keys=3)
+        service = await shop.service("billing-1", max_poll_interval_ms=1000)
+        delays_s = {0: 2}
+        service.start(lambda order: asyncio.sleep(delays_s.pop(order, 0)), concurrency=50)
+        await service.stop_at(3)
+        assert shop.calls == [0, 1, 2] * 2
+        assert await shop.invoices() == [0, 1, 2]
+
+    play(story)
+
+
+def test_a_held_result_has_no_offset_and_a_send_outside_of_a_call_is_refused() -> None:
+    async def story(shop: Shop) -> None:
+        async def bill(record: ConsumerRecord) -> None:
+            sent = await service.producer.send_and_wait("invoices", b"%d" % record.value)
+            shop.calls.append(sent.offset)
+
+        await shop.order([7])
+        service = await shop.service("billing-1")
+        service.run(bill, concurrency=50)
+        await shop.world.until(lambda: bool(shop.calls), "the service works")
+        with pytest.raises(IllegalStateError, match="which record"):
+            await service.producer.send("invoices", b"8")
+        await service.stop_at(1)
+        assert shop.calls == [-1]
+        assert await shop.invoices() == [7]
+
+    play(story)
+
+
+@in_both_modes
+def test_a_result_that_spoils_its_batch_repeats_no_other_call(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        async def bill(record: ConsumerRecord) -> None:
+            shop.calls.append(record.value)
+            timestamp_ms = 10**14 if record.value == 5 else None
+            await service.producer.send("invoices", b"%d" % record.value, timestamp_ms=timestamp_ms)
+
+        await shop.order(range(8), keys=4)
+        service = await shop.service(transactional_id)
+        service.run(bill, concurrency=50, attempts=1)
+        await service.stop_at(8)
+        assert await shop.dead_offsets() == [5]
+        assert (
+            sorted(await shop.invoices())
+            == sorted(order for order in shop.calls if order != 5)
+            == [0, 1, 2, 3, 4, 6, 7]
+        )
+
+    play(story)
+
+
+@in_both_modes
+def test_an_outage_of_the_cluster_loses_nothing_and_does_not_prevent_a_stop(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order(range(40), keys=40)
+        service = await shop.service(transactional_id)
+        service.start(lambda _: asyncio.sleep(0.2), concurrency=4)
+        await shop.world.until(lambda: 15 in shop.calls, "the service works")
+        shop.world.brokers[1].kill()
+        await asyncio.sleep(1)
+        service.consumer.wakeup()
+        await asyncio.wait_for(service.task, 11)
+        shop.world.brokers[1].start()
+        service.start(concurrency=4)
+        await service.stop_at(40)
+        invoices = await shop.invoices()
+        assert sorted(invoices if transactional_id else set(invoices)) == list(range(40))
 
     play(story)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from klamm.client.service.failures import Fault, fault_of
+from datetime import UTC, datetime, timedelta
+from email.utils import format_datetime
+
+import pytest
+from klamm.client.service.failures import Fault, asked_pause_ms, fault_of
 from klamm.proto import errors
 
 
@@ -24,3 +28,12 @@ def test_an_error_keeps_its_fault_when_a_handler_wraps_it() -> None:
         assert fault_of(error) is fault
         assert fault_of(wrapper) is fault
         assert fault_of(ExceptionGroup("tasks", [ValueError(), wrapper])) is fault
+
+
+def test_the_pause_that_an_error_asks_for_can_be_the_text_of_a_header() -> None:
+    pauses_ms = {2.5: 2500, timedelta(minutes=1): 60_000, "7": 7000, None: 0, "soon": 0, "nan": 0, "inf": 0, -1: 0}
+    for retry_after, pause_ms in pauses_ms.items():
+        assert asked_pause_ms(errors.RetriableError("429", retry_after=retry_after)) == pause_ms  # type: ignore[arg-type]
+    tomorrow = format_datetime(datetime.now(UTC) + timedelta(days=1), usegmt=True)
+    wrapped = ExceptionGroup("tasks", [errors.RetriableError(retry_after=tomorrow)])
+    assert asked_pause_ms(wrapped) == pytest.approx(24 * 3600 * 1000, rel=0.01)
